@@ -174,6 +174,7 @@ simulate: SIMULATION_SEEDS ?= 500..5000
 simulate: ## Simulate clusters with SIMULATION_SEEDS (500..5000); `make test` runs the first 500.
 	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-distributor -p spanmill-ring \
 	  --test simulation -- --nocapture every_
+	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-generator --lib simulation::every_
 
 # Package and target.
 FUZZ_TARGETS := otlp/view otlp/json distributor/conversion overrides/overrides registry/survey \

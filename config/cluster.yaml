@@ -46,8 +46,8 @@ shutdown_delay: ${SPANMILL_SHUTDOWN_DELAY:0s}
 shutdown_deadline: 30s
 
 storage:
-  # One directory per node. Keep it over restarts: it has the node's series and its place in the ring
-  # (node.json).
+  # One directory per node. Keep it over restarts: it has undelivered samples and the node's place in
+  # the ring (node.json).
   path: ${SPANMILL_DATA:./data}
 
 memberlist:
@@ -93,19 +93,16 @@ metrics_generator:
   # Needed in a cluster: without it, a repeated request counts twice.
   deduplicate_pushes: true
   ring:
-    # Must be unique, and the same after a restart: it is a label of every series from this node.
+    # Must be unique, and the same after a restart: it decides which tenants the node gets.
     instance_id: '${SPANMILL_INSTANCE}'
     instance_addr: ${SPANMILL_ADDRESS:127.0.0.1}
-    # If a tenant's ring_size is set, its generators are spread over the zones.
+    # A tenant's generators, and the copy of its series, are spread over the zones.
     instance_availability_zone: '${SPANMILL_ZONE}'
     # Keep it secret: with it, a client could send all its traces to one generator.
     cluster_seed: ${SPANMILL_CLUSTER_SEED}
   registry:
     collection_interval: 15s
     stale_duration: 15m
-    # Label that tells the series of one generator from those of another. Leave it out of sums:
-    # sum without (spanmill_instance) (rate(...)). Tempo calls it __metrics_gen_instance.
-    # instance_label_name: spanmill_instance
   storage:
     remote_write:
       - name: prometheus
@@ -127,10 +124,9 @@ overrides:
       rate_strategy: global
     metrics_generator:
       processors: [span-metrics, service-graphs]
-      # Most active series of a tenant on each generator; 0 means no limit.
+      # Most active series of a tenant in the whole cluster; 0 means no limit.
       max_active_series: 0
-      # Number of generators for each tenant; 0 means all. Fewer generators make fewer series for small
-      # tenants.
-      # ring_size: 0
+      # Number of generators for each tenant; 0 means all. Default: as few as its load requires.
+      # ring_size: 2
   # The same file on every node.
   # per_tenant_override_config: ./overrides.yaml

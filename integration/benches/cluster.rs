@@ -44,6 +44,7 @@ fn placement(generators: u64) -> Placement {
         token_seed: number.wrapping_mul(0x9e37_79b9_7f4a_7c15),
         tokens: TOKENS,
         version: "1.0.0".into(),
+        can_be_home: true,
         is_alive: true,
     });
     Placement::new(members.collect())
@@ -169,18 +170,14 @@ fn owner(placement: Placement) -> Placement {
     placement
 }
 
-fn busy(generators: u64, ring_size: usize) -> Shard {
+fn shard(generators: u64, ring_size: usize) -> Shard {
     let placement = Arc::new(placement(generators));
-    let ask = || Shard::new(placement.clone(), &TenantId::single(), ring_size);
-    for _ in 0..20 {
-        ask();
-    }
-    ask()
+    Shard::new(placement, &TenantId::single(), ring_size)
 }
 
-// The same for a tenant that uses a few and sends much.
+// The same for a tenant that uses a few generators.
 #[library_benchmark]
-#[bench::three_of_64(busy(64, 3))]
+#[bench::three_of_64(shard(64, 3))]
 fn owner_in_a_part(shard: Shard) -> Shard {
     for index in 0..LOOK_UPS {
         black_box(shard.owner(Token(index.wrapping_mul(0x9e37_79b1))));

@@ -47,6 +47,8 @@ pub struct ClusterConfig {
     /// The addresses in `join_members`.
     seeds: Vec<Ipv4Addr>,
     layers: Vec<Value>,
+    /// Whether `ring_size` is unset. Otherwise tenants use all generators, so that each has a part in a test.
+    has_automatic_size: bool,
 }
 
 /// A node: a virtual host, and a process while it is running.
@@ -68,8 +70,15 @@ impl ClusterConfig {
     pub fn seeded_by(seeds: &[&Host]) -> Self {
         Self {
             seeds: seeds.iter().map(|host| host.address()).collect(),
-            layers: Vec::new(),
+            ..Self::default()
         }
+    }
+
+    /// Leaves `ring_size` unset, so that a tenant uses only one generator.
+    #[must_use]
+    pub fn with_automatic_size(mut self) -> Self {
+        self.has_automatic_size = true;
+        self
     }
 
     /// Adds YAML to the configuration of all nodes.
@@ -122,6 +131,12 @@ impl ClusterConfig {
                 "collection_interval": "1s",
             } } },
         });
+        if !self.has_automatic_size {
+            merge(
+                &mut config,
+                json!({"overrides": {"defaults": {"metrics_generator": {"ring_size": 0}}}}),
+            );
+        }
         for layer in &self.layers {
             merge(&mut config, layer.clone());
         }

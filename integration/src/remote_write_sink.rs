@@ -119,6 +119,12 @@ impl RemoteWriteSink {
         self.shared.received.lock().tenant_label = Some(name.to_owned());
     }
 
+    /// From now on, accepts samples that are older than the last one of their series, and concurrent requests with
+    /// the same series, like a receiver with an out-of-order window.
+    pub fn accept_late_samples(&self) {
+        self.shared.received.lock().accepts_late_samples = true;
+    }
+
     /// Sets the responses to the next requests, one for each. They take precedence over rules.
     pub fn respond_next(&self, responses: impl IntoIterator<Item = SinkResponse>) {
         self.shared.responses.lock().extend(responses);

@@ -10,9 +10,11 @@
 mod all_in_one;
 mod certificates;
 mod connections;
-mod handover;
 mod harness;
+mod home_failures;
+mod homes;
 mod random_faults;
+mod removal;
 mod untrusted_senders;
 mod upgrade;
 
@@ -21,10 +23,10 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use reqwest::Method;
 use spanmill_integration::binaries::binary;
-use spanmill_integration::{Clients, Network, Node, Sent, Target};
+use spanmill_integration::{Clients, Network, Node, Sent, Target, eventually};
 
-use self::handover::prepare_downscale;
-use self::harness::{BETWEEN, Cluster, under_load, under_load_in_doubt};
+use self::harness::{BETWEEN, Cluster, HOME_G1, under_load, under_load_in_doubt};
+use self::removal::prepare_downscale;
 
 #[test]
 fn rolling_restart_of_all_nodes_twice_loses_and_doubles_nothing() -> anyhow::Result<()> {
@@ -132,7 +134,7 @@ fn requests_rejected_by_a_generator_go_to_another() -> anyhow::Result<()> {
 #[test]
 fn generator_without_gossip_is_left_alone_and_comes_back() -> anyhow::Result<()> {
     under_load_in_doubt(async |cluster, network, clients| {
-        let ip = cluster.generators[2].host().address();
+        let ip = cluster.generators[0].host().address();
         network.drop("out", &format!("ip saddr {ip} udp dport 7946"))?;
         network.drop("in", &format!("ip daddr {ip} udp dport 7946"))?;
         cluster.wait_for_generators(2).await?;
@@ -143,8 +145,8 @@ fn generator_without_gossip_is_left_alone_and_comes_back() -> anyhow::Result<()>
     })
 }
 
-/// Longer than a distributor tries to find out what an unreachable generator has applied.
-const CUT: Duration = Duration::from_secs(25);
+/// Longer than all timeouts of a push.
+const CUT: Duration = Duration::from_secs(12);
 
 #[test]
 fn generator_that_one_distributor_does_not_reach_counts_for_the_other() -> anyhow::Result<()> {
@@ -155,7 +157,29 @@ fn generator_that_one_distributor_does_not_reach_counts_for_the_other() -> anyho
         network.drop("cut", &what)?;
         tokio::time::sleep(CUT).await;
         clients.more(BETWEEN).await?;
-        network.stop_dropping("cut")
+        let ring = cluster.generators[2].ring().await?;
+        ensure!(
+            ring["problems"] == serde_json::json!(["d1 cannot reach g1"]),
+            "{ring:#}"
+        );
+        let log = cluster.distributors[0].log();
+        ensure!(
+            log.contains("cannot reach a generator that is alive"),
+            "{log}"
+        );
+        eprintln!("the longest request took {:?}", clients.longest());
+        ensure!(
+            clients.longest() < Duration::from_secs(4),
+            "{:?}",
+            clients.longest()
+        );
+        network.stop_dropping("cut")?;
+        eventually("the connection", || async {
+            let ring = cluster.generators[2].ring().await?;
+            ensure!(ring["problems"] == serde_json::json!([]), "{ring:#}");
+            Ok(())
+        })
+        .await
     })
 }
 
@@ -197,13 +221,13 @@ fn frozen_generator_is_passed_over_and_forgets_what_is_no_longer_wanted() -> any
 }
 
 #[test]
-fn killed_generator_costs_its_last_collection_at_most() -> anyhow::Result<()> {
+fn killed_helper_costs_its_last_second_at_most() -> anyhow::Result<()> {
     Network::run(async |mut network| {
-        let mut cluster = Cluster::start(&mut network).await?;
+        let mut cluster = Cluster::start_with(&mut network, HOME_G1, &binary("spanmill")?).await?;
         let distributors = cluster.addresses();
         let kill = async |clients: &Clients| {
             clients.more(4 * BETWEEN).await?;
-            // At most the spans since the previous collection can be lost.
+            // At most the spans since the helper's previous increments can be lost.
             let (begin, accepted) = (Instant::now(), clients.accepted());
             tokio::time::sleep(Duration::from_secs(1)).await;
             cluster.generators[1].kill().await?;

@@ -162,6 +162,9 @@ fn pages_on_tenants_cover_the_whole_cluster() -> anyhow::Result<()> {
         push(&d1, "acme", "pay", 1_000).await?;
         push(&d1, "globex", "pay", 1).await?;
 
+        counted(&sink, "acme", 120.0).await?;
+        counted(&sink, "globex", 60.0).await?;
+
         // Every node returns the same response: the sum of all nodes.
         let whole = page(&d1, "/api/v1/tenants/acme").await?;
         ensure!(whole["spans"]["total"] == 120, "{whole:#}");
@@ -197,7 +200,7 @@ fn pages_on_tenants_cover_the_whole_cluster() -> anyhow::Result<()> {
         ensure!(next["tenants"][0]["tenant"] == "globex", "{next:#}");
         let made_of = page(&d1, "/api/v1/tenants/acme/cardinality?drop=span_name").await?;
         ensure!(
-            made_of["nodes"] == 3 && made_of["series"] == series,
+            made_of["nodes"] == 1 && made_of["series"] == series,
             "{made_of:#}"
         );
         ensure!(made_of["drop"]["series"] == series, "{made_of:#}");
@@ -256,23 +259,20 @@ fn trial_of_a_processor_runs_on_all_nodes() -> anyhow::Result<()> {
         d1.wait_for_generators(2).await?;
         push(&d1, "acme", "pay", 1).await?;
 
-        // An estimate from existing series is the sum of all nodes.
+        // An estimate from existing series is that of the home.
         let known = "/api/v1/tenants/acme/cardinality?enable=span-metrics-size";
-        let mut sum = 0;
-        for node in [&g1, &g2] {
-            let own = page(node, &format!("{known}&scope=node")).await?;
-            let label_sets = own["enable"]["label_sets"].as_u64().unwrap();
-            ensure!(label_sets > 0, "{own:#}");
-            sum += label_sets;
-        }
-        for node in [&d1, &g1] {
-            let whole = page(node, known).await?;
-            let enable = &whole["enable"];
-            ensure!(
-                enable["known"] == true && enable["label_sets"] == sum,
-                "{whole:#}"
-            );
-            ensure!(whole["missing"] == json!([]), "{whole:#}");
+        for node in [&d1, &g1, &g2] {
+            eventually("the estimate", || async {
+                let whole = page(node, known).await?;
+                let enable = &whole["enable"];
+                ensure!(
+                    enable["known"] == true && enable["label_sets"] == 1,
+                    "{whole:#}"
+                );
+                ensure!(whole["missing"] == json!([]), "{whole:#}");
+                Ok(())
+            })
+            .await?;
         }
         // Other estimates need a trial. The response names nodes without one.
         let tried = "/api/v1/tenants/acme/cardinality?enable=host-info&for=20ms";
@@ -282,8 +282,13 @@ fn trial_of_a_processor_runs_on_all_nodes() -> anyhow::Result<()> {
         ensure!(whole["missing"] == json!([]), "{whole:#}");
         g2.kill().await?;
         d1.wait_for_generators(1).await?;
-        let whole = page(&d1, tried).await?;
-        ensure!(whole["missing"][0]["node"] == "g2", "{whole:#}");
+        // The home may have to move first.
+        eventually("a trial without the dead node", || async {
+            let whole = page(&d1, tried).await?;
+            ensure!(whole["missing"][0]["node"] == "g2", "{whole:#}");
+            Ok(())
+        })
+        .await?;
         d1.stop().await?;
         g1.stop().await.map(drop)
     })

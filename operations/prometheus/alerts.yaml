@@ -194,6 +194,35 @@ groups:
         annotations:
           summary: "No generator is available for {{ $value | humanize }} spans per second. Clients are told to retry."
 
+      - alert: SpanmillGeneratorLacksQuorum
+        expr: spanmill_generator_home_lacks_quorum > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reaches fewer than half of the nodes, and writes no samples."
+
+      - alert: SpanmillTenantsWaitForHome
+        expr: spanmill_generator_home_waiting_tenants > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No generator takes the counts of {{ $value }} tenants from {{ $labels.instance }}."
+
+      - alert: SpanmillTenantUsesHalfAGenerator
+        expr: spanmill_generator_tenant_load > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of the CPUs of {{ $labels.instance }}."
+
+      - alert: SpanmillHomeLosesCounts
+        expr: |
+          increase(spanmill_generator_home_spans_lost_total[1h]) > 0
+            or increase(spanmill_generator_home_series_rejected_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Counted spans are missing in the series of a tenant. The log of {{ $labels.instance }} has the cause."
+
       - alert: SpanmillSpansPossiblyDuplicated
         expr: sum by (job, tenant) (increase(spanmill_distributor_spans_possibly_duplicated_total[1h])) > 0
         labels: {severity: warning}

@@ -37,12 +37,20 @@ tests:
       - {series: 'spanmill_distributor_spans_possibly_duplicated_total{job="spanmill", instance="a", tenant="t"}', values: "5x60"}
       - {series: 'spanmill_generator_node_pushes_refused_total{job="spanmill", instance="a", reason="not_owner"}', values: "0+100x60"}
       - {series: 'spanmill_memory_throttled_tenants{job="spanmill", instance="a"}', values: "0x20 1 1 0x37"}
+      - {series: 'spanmill_generator_home_lacks_quorum{job="spanmill", instance="a"}', values: "0x20 1 0x38"}
+      - {series: 'spanmill_generator_home_waiting_tenants{job="spanmill", instance="a"}', values: "0x20 3 0x38"}
+      - {series: 'spanmill_generator_tenant_load{job="spanmill", instance="a", tenant="t"}', values: "0.4x20 0.6x4 0.4x34"}
+      - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="a"}', values: "7x60"}
     promql_expr_test:
       - {expr: 'count(ALERTS) or vector(0)', eval_time: 60m, exp_samples: [{labels: "{}", value: 0}]}
 
   - name: everything that can be wrong
     interval: 1m
     input_series:
+      - {series: 'spanmill_generator_home_lacks_quorum{job="spanmill", instance="a"}', values: "1x60"}
+      - {series: 'spanmill_generator_home_waiting_tenants{job="spanmill", instance="a"}', values: "3x60"}
+      - {series: 'spanmill_generator_tenant_load{job="spanmill", instance="a", tenant="t"}', values: "0.6x60"}
+      - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="a"}', values: "0x30 7x29"}
       - {series: 'up{job="spanmill", instance="b"}', values: "0x60"}
       - {series: 'spanmill_generator_registry_collections_total{job="spanmill", instance="a", tenant="t"}', values: "9x60"}
       - {series: 'spanmill_generator_registry_active_series{job="spanmill", instance="a", tenant="t"}', values: "9x60"}
@@ -118,6 +126,18 @@ tests:
           - exp_labels: {severity: critical, job: spanmill}
             exp_annotations:
               summary: "No generator is available for 1 spans per second. Clients are told to retry."
+      - alertname: SpanmillTenantsWaitForHome
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: spanmill, instance: a}
+            exp_annotations:
+              summary: "No generator takes the counts of 3 tenants from a."
+      - alertname: SpanmillTenantUsesHalfAGenerator
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: spanmill, instance: a, tenant: t}
+            exp_annotations:
+              summary: "Tenant t uses 60% of the CPUs of a."
       - alertname: SpanmillSpansPossiblyDuplicated
         eval_time: 60m
         exp_alerts:
@@ -162,6 +182,10 @@ tests:
           - {labels: '{alertname="SpanmillGossipRefused"}', value: 1}
           - {labels: '{alertname="SpanmillGeneratorPushesFail"}', value: 1}
           - {labels: '{alertname="SpanmillNobodyOwnsSpans"}', value: 1}
+          - {labels: '{alertname="SpanmillGeneratorLacksQuorum"}', value: 1}
+          - {labels: '{alertname="SpanmillTenantsWaitForHome"}', value: 1}
+          - {labels: '{alertname="SpanmillTenantUsesHalfAGenerator"}', value: 1}
+          - {labels: '{alertname="SpanmillHomeLosesCounts"}', value: 1}
           - {labels: '{alertname="SpanmillSpansPossiblyDuplicated"}', value: 1}
           - {labels: '{alertname="SpanmillStrangersPush"}', value: 1}
           - {labels: '{alertname="SpanmillTenantsThrottled"}', value: 1}

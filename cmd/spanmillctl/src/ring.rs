@@ -8,9 +8,10 @@ use crate::text_table::table;
 
 /// Lists the members of the cluster, as the queried node sees them
 ///
-/// SHARE is the part of all traces that the generator owns, LOAD the larger of its CPU use and
-/// memory use, HEARTBEAT the time since its last sign of life. Dead members are removed after ten
-/// minutes.
+/// HOMES is the number of tenants whose series the generator writes, SHARE its part of the traces of a
+/// tenant that uses all generators, LOAD the larger of its CPU use and memory use, HEARTBEAT the time
+/// since its last sign of life. Dead members are removed after ten minutes. The largest tenants
+/// follow, with their load in generators.
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
@@ -77,6 +78,7 @@ fn text(response: &RingResponse) -> String {
         "HEARTBEAT",
         "VERSION",
         "ADDRESS",
+        "HOMES",
     ];
     let left = ["ID", "ROLE", "STATE", "ZONE", "VERSION", "ADDRESS"];
     let mut text = table(heads, &left, response.members.iter().map(row).collect());
@@ -99,10 +101,26 @@ fn text(response: &RingResponse) -> String {
         let id = crate::text_table::printable(&member.id);
         text.push_str(&format!("{id} has a different cluster_seed\n"));
     }
+    if !response.large_tenants.is_empty() {
+        let rows = response.large_tenants.iter().map(|it| {
+            [
+                it.tenant.clone(),
+                it.home.clone(),
+                it.generators.to_string(),
+                format!("{:.2}", it.load),
+            ]
+        });
+        text.push('\n');
+        text.push_str(&table(
+            ["TENANT", "HOME", "GENERATORS", "LOAD"],
+            &["TENANT", "HOME"],
+            rows.collect(),
+        ));
+    }
     text
 }
 
-fn row(member: &MemberSummary) -> [String; 9] {
+fn row(member: &MemberSummary) -> [String; 10] {
     let or_dash = |text: &str| match text {
         "" => "-".to_owned(),
         text => text.to_owned(),
@@ -117,6 +135,7 @@ fn row(member: &MemberSummary) -> [String; 9] {
         format!("{:.1} s", member.heartbeat_age_seconds),
         or_dash(&member.version),
         member.address.clone(),
+        member.homes.to_string(),
     ]
 }
 
@@ -132,6 +151,7 @@ mod tests {
             state: state.to_owned(),
             address: "10.0.0.1:9095".to_owned(),
             share,
+            homes: 12,
             load: 0.5,
             heartbeat_age_seconds: 0.12,
             version: "0.1.0".to_owned(),
@@ -146,15 +166,23 @@ mod tests {
                 member("g-1", "active", 1.0, true),
                 member("g-2\n", "dead", 0.0, false),
             ],
+            large_tenants: vec![app::ring_api::LargeTenant {
+                tenant: "acme".to_owned(),
+                home: "g-1".to_owned(),
+                generators: 2,
+                load: 0.7,
+            }],
             ..RingResponse::default()
         };
         let want = "\
-            ID     ROLE       STATE   ZONE     SHARE  LOAD  HEARTBEAT  VERSION  ADDRESS\n\
-            g-1    generator  active  -     100.00 %  0.50      0.1 s  0.1.0    10.0.0.1:9095\n\
-            g-2\\n  generator  dead    -       0.00 %  0.50      0.1 s  0.1.0    10.0.0.1:9095\n\
+            ID     ROLE       STATE   ZONE     SHARE  LOAD  HEARTBEAT  VERSION  ADDRESS        HOMES\n\
+            g-1    generator  active  -     100.00 %  0.50      0.1 s  0.1.0    10.0.0.1:9095     12\n\
+            g-2\\n  generator  dead    -       0.00 %  0.50      0.1 s  0.1.0    10.0.0.1:9095     12\n\
             (2 live distributors, 3 desired generators)\n\
             another node has the same instance_id as the queried node\n\
-            g-2\\n has a different cluster_seed\n";
+            g-2\\n has a different cluster_seed\n\n\
+            TENANT  HOME  GENERATORS  LOAD\n\
+            acme    g-1            2  0.70\n";
         assert_eq!(text(&response), want);
     }
 }

@@ -27,6 +27,8 @@ pub(crate) struct Nodes<'a> {
     pub(crate) collection_interval: Duration,
     /// The URL of the remote-write receiver.
     pub(crate) remote_write: &'a str,
+    /// The number of tenants, each with as few generators as it needs. `None` for one that uses all.
+    pub(crate) tenants: Option<u32>,
 }
 
 /// A running node. It is killed when dropped.
@@ -66,8 +68,9 @@ impl Nodes<'_> {
         /// A rate limit in bytes per second that is never reached.
         const NO_LIMIT: u64 = 100_000_000_000;
         let interval = format!("{}ms", self.collection_interval.as_millis());
-        json!({
+        let mut config = json!({
             "target": target,
+            "multitenancy_enabled": self.tenants.is_some(),
             "server": {
                 "http_listen_address": address,
                 "http_listen_port": API,
@@ -102,7 +105,14 @@ impl Nodes<'_> {
                     "collection_interval": interval,
                 },
             } },
-        })
+        });
+        if self.tenants.is_none()
+            && let Some(Value::Object(generator)) =
+                config.pointer_mut("/overrides/defaults/metrics_generator")
+        {
+            generator.insert("ring_size".to_owned(), 0.into());
+        }
+        config
     }
 }
 

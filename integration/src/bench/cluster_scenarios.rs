@@ -18,6 +18,8 @@ use crate::{Args, progress};
 
 /// The warm-up at full speed before each measurement.
 const WARM_UP: Duration = Duration::from_secs(8);
+/// The number of tenants in the benchmark with many.
+const TENANTS: u32 = 200;
 /// The number of generators that are killed, one after the other.
 const DEATHS: usize = 3;
 /// The interval at which the states of members are polled.
@@ -34,7 +36,37 @@ pub(crate) async fn cluster(args: &Args, table: &mut Table) -> anyhow::Result<()
     for count in &args.generators {
         many(args, *count, table).await?;
     }
+    let count = args.generators.last().copied().unwrap_or(1);
+    let (one, several) = (
+        many_tenants(args, 1).await?,
+        many_tenants(args, count).await?,
+    );
+    table.row(
+        &format!("{TENANTS} tenants, distributor and generators: 1; {count} generators"),
+        format!("{one:.3}; {several:.3}, {:.2} times", several / one),
+        "<= 1.15 times",
+        "",
+    );
     Ok(())
+}
+
+/// Measures the CPU seconds of all nodes for a million spans of tenants with one generator each.
+async fn many_tenants(args: &Args, count: u8) -> anyhow::Result<f64> {
+    progress(&format!("cluster: {TENANTS} tenants, {count} generators"));
+    let sink = CountingReceiver::start().await?;
+    let nodes = Nodes {
+        tenants: Some(TENANTS),
+        ..nodes(args, &sink)
+    };
+    let distributor = nodes.start("distributor", 1)?;
+    let generators: Result<Vec<_>, _> = (2..2 + count)
+        .map(|number| nodes.start("generator", number))
+        .collect();
+    let generators = generators?;
+    settled(&all(&distributor, &generators), count.into()).await?;
+    let of_all: Vec<&Node> = generators.iter().collect();
+    let measured = measure(args, nodes.tenants, &distributor, &of_all).await?;
+    Ok(measured.distributor + measured.generators)
 }
 
 /// Measures the CPU seconds for a million spans in a single process at full speed.
@@ -62,7 +94,7 @@ async fn two_processes(args: &Args, alone: f64, table: &mut Table) -> anyhow::Re
         distributor: of_distributor,
         generators: of_generator,
         lost,
-    } = measure(args, &distributor, &[&generator]).await?;
+    } = measure(args, None, &distributor, &[&generator]).await?;
     let mut row = |what: &str, measured: String, to_reach: &str, tempo: &str| {
         table.row(what, measured, to_reach, tempo);
     };
@@ -109,7 +141,7 @@ async fn many(args: &Args, count: u8, table: &mut Table) -> anyhow::Result<()> {
     let generators = generators?;
     settled(&all(&distributor, &generators), count.into()).await?;
     let of_all: Vec<&Node> = generators.iter().collect();
-    let measured = measure(args, &distributor, &of_all).await?;
+    let measured = measure(args, None, &distributor, &of_all).await?;
     table.row(
         &format!("    distributor, {count} generators"),
         format!(
@@ -214,19 +246,25 @@ struct Measured {
 
 async fn measure(
     args: &Args,
+    tenants: Option<u32>,
     distributor: &Node,
     generators: &[&Node],
 ) -> anyhow::Result<Measured> {
     /// Returns the number of spans that generators have received from distributors.
     const RECEIVED: &str = "spanmill_generator_spans_received_total";
     let endpoint = distributor.otlp();
-    let warm_up = load(args, &endpoint, WARM_UP).run().await?;
+    let load = |duration| SpangenRun {
+        tenants,
+        series: REFERENCE_SERIES / u64::from(tenants.unwrap_or(1)),
+        ..load(args, &endpoint, duration)
+    };
+    let warm_up = load(WARM_UP).run().await?;
     let of_all = || -> anyhow::Result<Duration> {
         let usages = generators.iter().map(|node| Ok(node.usage()?.cpu));
         usages.sum()
     };
     let before = (distributor.usage()?.cpu, of_all()?);
-    let outcome = load(args, &endpoint, args.duration).run().await?;
+    let outcome = load(args.duration).run().await?;
     let after = (distributor.usage()?.cpu, of_all()?);
     let mut received = 0.0;
     for node in generators {
@@ -273,6 +311,7 @@ fn nodes<'a>(args: &'a Args, sink: &'a CountingReceiver) -> Nodes<'a> {
         binary: &args.spanmill,
         collection_interval: args.collection_interval,
         remote_write: sink.url(),
+        tenants: None,
     }
 }
 

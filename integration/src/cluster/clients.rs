@@ -183,6 +183,12 @@ impl Clients {
         self.accepted.load(Ordering::Relaxed)
     }
 
+    /// Returns the longest time so far from the first attempt of a request until it was accepted.
+    #[must_use]
+    pub fn longest(&self) -> Duration {
+        self.sent.lock().longest
+    }
+
     /// Waits until `requests` more requests have been accepted.
     ///
     /// # Errors

@@ -82,7 +82,12 @@ async fn handle(shared: Arc<Shared>, request: Request<Incoming>) -> Result<Respo
         let _ = release.changed().await;
     }
     let (number, violations) = ticket.answered();
-    shared.received.lock().add_violations(number, violations);
+    {
+        let mut received = shared.received.lock();
+        if !received.accepts_late_samples {
+            received.add_violations(number, violations);
+        }
+    }
     match chosen.ending {
         Ending::Cut => Err(Cut),
         Ending::Answered | Ending::Held => Ok(chosen.response(version, counts)),

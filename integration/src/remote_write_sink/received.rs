@@ -24,6 +24,7 @@ pub struct Received {
     /// The number of requests, with or without a response.
     arrived: usize,
     pub(super) takes_any_metric: bool,
+    pub(super) accepts_late_samples: bool,
     pub(super) tenant_label: Option<String>,
 }
 
@@ -88,7 +89,8 @@ pub struct ReceivedSeries {
     pub name: String,
     /// The labels, without the name.
     pub labels: Labels,
-    /// Times in milliseconds since the Unix epoch with their values, in the order of arrival.
+    /// Times in milliseconds since the Unix epoch with their values, in the order of arrival. Late samples
+    /// are sorted in if the receiver accepts them.
     pub points: Vec<(i64, f64)>,
     /// Times and values of native histograms.
     pub histograms: Vec<(i64, NativeHistogram)>,
@@ -217,7 +219,7 @@ impl Received {
         if status.is_success() && (response.speaks_v2 || arrival.version == Version::V1) {
             let of_tenant = self.tenants.entry(arrival.tenant).or_default();
             for (series, metadata) in arrival.series {
-                violations.extend(keep(of_tenant, series, metadata));
+                violations.extend(keep(of_tenant, series, metadata, self.accepts_late_samples));
             }
         }
         self.add_violations(arrival.number, violations);
@@ -243,6 +245,7 @@ fn keep(
     series: &mut BTreeMap<SeriesKey, ReceivedSeries>,
     new: TimeSeries,
     metadata: Option<ReceivedMetadata>,
+    accepts_late: bool,
 ) -> Vec<String> {
     let mut labels = labels(new.labels);
     let name = labels.remove("__name__").unwrap_or_default();
@@ -262,6 +265,15 @@ fn keep(
         match kept.points.last() {
             // The sender repeated the request, because it did not get the response.
             Some(last) if last.0 >= point.0 && kept.points.iter().any(is_it) => {
+                continue;
+            }
+            Some(last)
+                if last.0 > point.0
+                    && accepts_late
+                    && kept.points.iter().all(|it| it.0 != point.0) =>
+            {
+                kept.points
+                    .insert(kept.points.partition_point(|it| it.0 < point.0), point);
                 continue;
             }
             Some(last) if last.0 >= point.0 => violations.push(format!(

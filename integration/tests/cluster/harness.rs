@@ -14,6 +14,9 @@ use spanmill_integration::{
 /// The number of requests between two events.
 pub(crate) const BETWEEN: u64 = 50;
 
+/// Makes g1 the home of all tenants.
+pub(crate) const HOME_G1: &str = "overrides: {defaults: {metrics_generator: {home_generator: g1}}}";
+
 /// A cluster with a receiver.
 pub(crate) struct Cluster {
     pub(crate) sink: RemoteWriteSink,
@@ -25,16 +28,20 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts two distributors, d1 and d2, and three generators, g1 to g3.
-    pub(crate) async fn start(network: &mut Network) -> anyhow::Result<Self> {
-        Self::start_with(network, "{}", &binary("spanmill")?).await
-    }
-
-    /// Does the same with additional YAML and another program.
+    /// Starts two distributors, d1 and d2, and three generators, g1 to g3, with additional YAML.
     pub(crate) async fn start_with(
         network: &mut Network,
         layer: &str,
         program: &Path,
+    ) -> anyhow::Result<Self> {
+        Self::start_configured(network, program, |config| config.with(layer)).await
+    }
+
+    /// Does the same with a changed configuration.
+    pub(crate) async fn start_configured(
+        network: &mut Network,
+        program: &Path,
+        change: impl FnOnce(ClusterConfig) -> anyhow::Result<ClusterConfig>,
     ) -> anyhow::Result<Self> {
         // Distributors are only ready when they know a generator, so all nodes start at the same
         // time.
@@ -45,7 +52,7 @@ impl Cluster {
             "metrics_generator: {{storage: {{remote_write: [{{url: '{}'}}]}}}}",
             sink.url()
         ))?;
-        let config = config.with(layer)?;
+        let config = change(config)?;
         let (mut distributors, mut generators) = (Vec::new(), Vec::new());
         for host in hosts {
             let target = match host.name().starts_with('d') {
@@ -172,6 +179,18 @@ impl Cluster {
             .await
     }
 
+    /// Returns the number of spans that generators lost because they were replaced as the home.
+    pub(crate) async fn lost_by_former_homes(&self) -> anyhow::Result<u64> {
+        let mut sum = 0.0;
+        for node in &self.generators {
+            sum += node
+                .metrics()
+                .await?
+                .sum("spanmill_generator_home_spans_lost_total", &[]);
+        }
+        Ok(sum as u64)
+    }
+
     async fn distributors_counted(&self, name: &str) -> anyhow::Result<u64> {
         let mut sum = 0.0;
         for node in &self.distributors {
@@ -211,17 +230,18 @@ pub(crate) fn under_load(
     least_pairs: f64,
     work: impl AsyncFnOnce(&mut Cluster, &mut Network, &Clients) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    run(work, async |cluster, sent| {
+    run("{}", work, async |cluster, sent| {
         cluster.is_exact(sent, least_pairs).await
     })
 }
 
 /// Does the same for tests in which a generator becomes unreachable. Requests without a response go
-/// to another generator. They are reported as possibly duplicated, and can count twice.
+/// to another generator. They are reported as possibly duplicated, and can count twice. That generator must
+/// not be the home, g1, unless the others can still call it.
 pub(crate) fn under_load_in_doubt(
     work: impl AsyncFnOnce(&mut Cluster, &mut Network, &Clients) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    run(work, async |cluster, sent| {
+    run(HOME_G1, work, async |cluster, sent| {
         let unsure = cluster.possibly_duplicated().await?;
         let most = sent.spans + unsure;
         cluster.is_within(sent, sent.spans, most).await
@@ -229,11 +249,12 @@ pub(crate) fn under_load_in_doubt(
 }
 
 fn run(
+    layer: &str,
     work: impl AsyncFnOnce(&mut Cluster, &mut Network, &Clients) -> anyhow::Result<()>,
     check: impl AsyncFnOnce(&Cluster, &Sent) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     Network::run(async |mut network| {
-        let mut cluster = Cluster::start(&mut network).await?;
+        let mut cluster = Cluster::start_with(&mut network, layer, &binary("spanmill")?).await?;
         let distributors = cluster.addresses();
         let both = async |clients: &Clients| {
             clients.more(BETWEEN).await?;

@@ -1,4 +1,5 @@
-//! Chaos test: rounds of two random faults at a time, under load. Only `kill -9` may lose spans.
+//! Chaos test: rounds of two random faults at a time, under load. Only a generator that is killed or
+//! out of reach may lose spans.
 //!
 //! `make test` runs one round. `make soak-faults` runs rounds for `SPANMILL_SOAK_DURATION`.
 
@@ -48,7 +49,7 @@ struct Soak {
 }
 
 #[test]
-fn only_a_kill_loses_spans() -> anyhow::Result<()> {
+fn only_a_failed_generator_loses_spans() -> anyhow::Result<()> {
     let duration = env::var("SPANMILL_SOAK_DURATION");
     let duration = duration.map_or(Ok(Duration::ZERO), |text| humantime::parse_duration(&text))?;
     let seed = env::var("SPANMILL_SOAK_SEED").map_or(Ok(1), |text| text.parse())?;
@@ -95,6 +96,8 @@ impl Soak {
     /// Starts a cluster in which each generator has a small disk and its own clock.
     async fn start(mut network: Network) -> anyhow::Result<Self> {
         let mut cluster = Cluster::start_with(&mut network, SETTINGS, &binary("spanmill")?).await?;
+        // A generator that restarts while the receiver is down sends its samples late.
+        cluster.sink.accept_late_samples();
         let mut clocks = Vec::new();
         for node in &mut cluster.generators {
             node.stop().await?;
@@ -137,7 +140,12 @@ impl Soak {
             clients.more(BETWEEN).await
         })
         .await?;
-        let may_lose = faults.iter().any(|fault| matches!(fault, Fault::Kill(_)));
+        let may_lose = faults.iter().any(|fault| {
+            matches!(
+                fault,
+                Fault::Kill(_) | Fault::Freeze(_) | Fault::Partition(_)
+            )
+        });
         let counted = eventually("all spans at the receiver", || async {
             let earlier = self.counted();
             // Two collections; after a kill, also the longest back-off of remote write.

@@ -21,13 +21,11 @@ fn tenant_is_deleted_on_all_nodes_by_one_request() -> anyhow::Result<()> {
         push(d1, "globex", "pay", 1).await?;
         counted(&sink, "acme", 60.0).await?;
         counted(&sink, "globex", 60.0).await?;
-        for node in generators {
-            let found = canaries_of(node).len();
-            ensure!(
-                found >= 2,
-                "{found} files with the canary, in spool and settings"
-            );
-        }
+        let found: usize = generators.iter().map(|node| canaries_of(node).len()).sum();
+        ensure!(
+            found >= 4,
+            "{found} files with the canary, in the home's spool and the settings of each"
+        );
 
         // Send the request to a distributor.
         let begun = Instant::now();
@@ -256,14 +254,10 @@ fn without_node_authentication_a_deletion_affects_one_node_only() -> anyhow::Res
     })
 }
 
-/// Waits until all series from before the deletion have ended, except those of the killed node,
-/// which are no longer known.
+/// Waits until all series from before the deletion have ended.
 async fn ended_but_again(sink: &RemoteWriteSink) -> anyhow::Result<()> {
     sink.eventually("the end of all series of before", |received| {
-        let of_before = |instance| [("span_name", CANARY), ("spanmill_instance", instance)];
-        let (g1, g2) = (of_before("g1"), of_before("g2"));
-        let ended = [&g1, &g2].map(|labels| received.series("acme", CALLS, labels));
-        let mut of_before = ended.into_iter().flatten();
+        let mut of_before = received.series("acme", CALLS, &[("span_name", CANARY)]);
         let goes_on = of_before.find(|series| !series.has_ended());
         ensure!(goes_on.is_none(), "{goes_on:?}");
         Ok(())

@@ -1,4 +1,4 @@
-# Distributors send spans; other generators hand over undelivered samples.
+# Distributors send spans; other generators send counts and copies of their series.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

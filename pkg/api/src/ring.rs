@@ -23,6 +23,22 @@ pub struct RingResponse {
     pub desired_generators: u64,
     /// All members that it knows, sorted by id, itself included.
     pub members: Vec<MemberSummary>,
+    /// The tenants with the most load, largest first. Empty on a port that clients of tenants may use.
+    #[serde(default)]
+    pub large_tenants: Vec<LargeTenant>,
+}
+
+/// A tenant that uses at least half a percent of a generator.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LargeTenant {
+    /// Its id.
+    pub tenant: String,
+    /// The id of the generator that should write its series; empty if none is active.
+    pub home: String,
+    /// The number of generators that get its spans.
+    pub generators: u64,
+    /// The CPU time that it uses, in generators: 1 is all CPUs of one.
+    pub load: f64,
 }
 
 /// A member of the cluster.
@@ -44,8 +60,11 @@ pub struct MemberSummary {
     pub gossip_address: String,
     /// The number of tokens for which it accepts spans.
     pub tokens: u16,
-    /// The share of all traces that it owns, from 0 to 1.
+    /// The share of the traces that it owns of a tenant that uses all generators, from 0 to 1.
     pub share: f64,
+    /// The number of tenants whose home it is.
+    #[serde(default)]
+    pub homes: u64,
     /// Its load as a share of its capacity; 1 is fully loaded.
     pub load: f64,
     /// Seconds since its last heartbeat; 0 for the node that responds.

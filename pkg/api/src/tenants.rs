@@ -45,6 +45,9 @@ impl MissingNode {
 pub struct TenantNode {
     /// Its id.
     pub node: String,
+    /// Whether it sends its counts to the tenant's home, and has no series itself.
+    #[serde(default)]
+    pub is_helper: bool,
     /// The number of series on the node.
     pub series: u64,
     /// Recent spans per second on the node.

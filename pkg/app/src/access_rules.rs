@@ -5,6 +5,7 @@ use generator::TAKE_SAMPLES;
 use server::authentication::{BrowserPages, RequiredAccess, Role};
 use server::nodes::{NODE_PUSH, NODE_PUSH_ALL, NODE_TAKE_ALL_EDGES, NODE_TAKE_EDGES};
 
+use crate::cluster::{EXCHANGE, NODE_SCRAPE_PREFIX};
 use crate::node_rpc::NodeMethod;
 use crate::pages::web_pages::html_page;
 use crate::ports::ListenerKind;
@@ -14,7 +15,8 @@ use crate::traceql_api::grpc::generator_service::GENERATOR_QUERIES;
 pub(crate) const GRPC_HEALTH: &str = "/grpc.health.v1.Health/";
 
 /// Calls from other nodes. The handlers of these paths authenticate them.
-const NODE_METHODS: [&str; 5] = [
+const NODE_METHODS: [&str; 6] = [
+    EXCHANGE,
     NODE_PUSH,
     NODE_PUSH_ALL,
     NODE_TAKE_EDGES,
@@ -74,6 +76,7 @@ pub(crate) fn required_access(
         ListenerKind::Internal if NODE_METHODS.contains(&path) || NodeMethod::from_path(path).is_some() => {
             RequiredAccess::Public
         }
+        ListenerKind::Internal if path.starts_with(NODE_SCRAPE_PREFIX) => RequiredAccess::Public,
         ListenerKind::Internal if GENERATOR_QUERIES.contains(&path) => {
             RequiredAccess::Tenant(Role::Spans)
         }

@@ -1,27 +1,35 @@
 //! This node's membership in a cluster: joining, reporting its load, and leaving.
 
 mod cpu_usage;
+mod crash_loop;
 mod edge_rebalancer;
 mod health_checks;
+mod home_calls;
+mod node_channels;
 mod node_client;
+mod node_reporter;
+mod scrape_proxy;
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use distributor::{DistributorMetrics, GeneratorClientMetrics, GeneratorClients, Limits};
-use generator::{HandoverTarget, InstanceLabel};
+use generator::Homes;
 use lifecycle::Shutdown;
 use model::{Clock, ClusterSeed};
-use ring::{Identity, Member, MemberState, Node, Ring, RingMetrics, Role};
+use ring::{Identity, MemberState, Node, Ring, RingMetrics, Role};
 use settings::Problems;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use self::cpu_usage::CpuUsage;
+pub(crate) use self::crash_loop::record_planned_stop;
 pub(crate) use self::edge_rebalancer::EdgeRebalancer;
+pub(crate) use self::home_calls::{EXCHANGE, HomeCalls};
 pub(crate) use self::node_client::NodeResponse;
+use self::node_reporter::NodeReporter;
+pub(crate) use self::scrape_proxy::{NODE_SCRAPE_PREFIX, ScrapeProxy};
 use crate::config::{AppConfig, Target};
 use crate::error::StartError;
 use crate::memory_limit::MemoryThresholds;
@@ -138,6 +146,9 @@ impl Cluster {
             Shutdown::new(),
         )
         .await?;
+        if config.target.generates() {
+            ring.set_step_time(crash_loop::record_start(&config.storage.path, now_ms));
+        }
         if ring_config.cluster_seed.is_empty() && is_open {
             tracing::warn!("{MISSING_SEED_WARNING}");
         }
@@ -160,14 +171,6 @@ impl Cluster {
         })
     }
 
-    /// Returns the label that marks this generator's series.
-    pub(crate) fn instance_label(&self) -> InstanceLabel {
-        InstanceLabel {
-            default_name: generator::INSTANCE_LABEL.into(),
-            value: Arc::clone(&self.ring.identity().id),
-        }
-    }
-
     /// Returns whether another node was heard since `since`, or whether there is none that could
     /// be.
     pub(crate) fn has_contact_since(&self, since: Instant) -> bool {
@@ -180,19 +183,6 @@ impl Cluster {
         // After a pause, the others seem dead until this node has listened for a while.
         let is_sure = elapsed > self.gossip_interval * SILENT_ROUNDS || members.len() == 1;
         is_sure && !others.any(|status| status.member.is_alive)
-    }
-
-    /// Returns the other generators that accept spans.
-    pub(crate) fn other_generators(&self) -> Vec<HandoverTarget> {
-        let placement = self.ring.view().placement();
-        let own_id = &self.ring.identity().id;
-        let others = placement.members().iter();
-        let others = others.filter(|member| member.id != *own_id && member.owns_tokens());
-        let target = |member: &Member| {
-            let channel = self.clients.channel(member);
-            HandoverTarget::new(&member.id, channel, self.clients.authentication_headers())
-        };
-        others.map(target).collect()
     }
 
     /// Starts to accept spans. A generator does so at once, taking its tokens in steps. A
@@ -231,14 +221,16 @@ impl Cluster {
     }
 
     /// Reports this node's load to the cluster until shutdown: the CPU or memory usage, whichever
-    /// is higher. Also tells `limits` the number of distributors whenever it changes.
+    /// is higher, and its large tenants. Also tells `limits` the number of distributors whenever it changes.
     pub(crate) fn report_load(
         &self,
         limits: Limits,
         memory: MemoryThresholds,
+        homes: Option<Homes>,
         background: &ShutdownGroup,
     ) {
         let (ring, shutdown) = (self.ring.clone(), background.shutdown.clone());
+        let mut reporter = NodeReporter::new(self.clone(), homes);
         background.tasks.spawn("cluster-upkeep", async move {
             let mut cpu = CpuUsage::new(Instant::now());
             let mut ticks = interval(LOAD_REPORT_INTERVAL);
@@ -250,6 +242,7 @@ impl Cluster {
                     _ = ticks.tick() => {
                         let cpu = cpu.since_last(Instant::now());
                         ring.set_load(cpu.max(memory.relative_use()));
+                        reporter.publish(Instant::now());
                     }
                     Ok(()) = changes.changed() => {}
                     () = shutdown.requested() => return,

@@ -2,7 +2,7 @@
 
 use block_storage::BlockStorageMetrics;
 use distributor::{DistributorMetrics, ForwarderMetrics, GeneratorClientMetrics};
-use generator::{GeneratorMetrics, NodePushMetrics};
+use generator::{GeneratorMetrics, HomeMetrics, NodePushMetrics};
 use overrides::OverridesMetrics;
 use remote_write::RemoteWriteMetrics;
 use ring::RingMetrics;
@@ -42,6 +42,7 @@ pub(crate) struct DistributorRoleMetrics {
 #[derive(Debug)]
 pub(crate) struct GeneratorRoleMetrics {
     pub(crate) generator: GeneratorMetrics,
+    pub(crate) homes: HomeMetrics,
     pub(crate) node_pushes: NodePushMetrics,
     pub(crate) remote_write: RemoteWriteMetrics,
     pub(crate) span_store: SpanStoreMetrics,
@@ -66,6 +67,7 @@ impl ComponentMetrics {
             },
             generator_role: GeneratorRoleMetrics {
                 generator: GeneratorMetrics::register(registry),
+                homes: HomeMetrics::register(registry),
                 node_pushes: NodePushMetrics::register(registry),
                 remote_write: RemoteWriteMetrics::register(registry),
                 span_store: SpanStoreMetrics::register(registry),

@@ -13,6 +13,7 @@ use server::nodes::NODE_PUSH_SERVICE;
 use server::{Authentication, MemoryBudget, NodeAuthentication, RequestMetrics, Tenancy};
 
 use crate::access_rules::{BROWSER_PAGES, required_access};
+use crate::cluster::{HomeCalls, ScrapeProxy};
 use crate::config::AppConfig;
 use crate::listener_plan;
 use crate::node_rpc::NodeRpcServer;
@@ -48,6 +49,8 @@ pub(crate) struct Routes {
     pub(crate) node_pushes: Option<NodePushService>,
     /// `None` outside a cluster.
     pub(crate) ring: Option<Ring>,
+    /// `None` outside a cluster.
+    pub(crate) scrape_proxy: Option<ScrapeProxy>,
     /// `None` without other generators.
     pub(crate) operator_commands: Option<OperatorCommands>,
     /// `None` if tenants may not change their settings.
@@ -140,6 +143,7 @@ impl Routes {
                     .merge(queries.map_or_else(Router::new, restored))
                     .merge(calls.map_or_else(Router::new, restored))
                     .merge(samples.map_or_else(Router::new, restored))
+                    .merge(self.home_routes().map_or_else(Router::new, restored))
                     // These routes are served from the start: they tell distributors themselves
                     // that the generator is not ready.
                     .merge(of_nodes.unwrap_or_default())
@@ -161,7 +165,7 @@ impl Routes {
                     .merge(deletion.unwrap_or_default())
                     .merge(ring.unwrap_or_default())
                     .merge(operator_commands.unwrap_or_default())
-                    .merge(self.ring_page())
+                    .merge(self.ring_page(&self.pages))
                     .merge(self.services.clone().routes())
                     .merge(self.missing_services(&self.pages).routes())
                     .merge(self.ui(self.pages.tenants.clone(), None))
@@ -177,6 +181,15 @@ impl Routes {
                 router.unwrap_or_default()
             }
         }
+    }
+
+    /// Returns the routes by which other nodes reach the home of a tenant; `None` unless this is a generator of
+    /// a cluster.
+    fn home_routes(&self) -> Option<Router> {
+        let homes = self.generator.as_ref()?.homes()?;
+        let nodes = NodeAuthentication::new(&self.config.node_authentication);
+        let scrapes = self.scrape_proxy.as_ref()?.node_routes(nodes.clone())?;
+        Some(HomeCalls::routes(homes, nodes).merge(scrapes))
     }
 
     fn traceql_api(&self) -> TraceqlApi {
@@ -226,16 +239,22 @@ impl Routes {
         }
     }
 
-    fn ring_page(&self) -> Router {
-        let ring = self.ring.clone();
-        ring.map(pages::ring_status::routes).unwrap_or_default()
+    /// Returns the routes of `/ring`. They name the largest tenants if viewers may see all tenants.
+    fn ring_page(&self, pages: &Pages) -> Router {
+        let overrides = pages.tenants.as_ref().map(|_| pages.overrides.clone());
+        let routes = |ring| pages::ring_status::routes(ring, overrides);
+        self.ring.clone().map(routes).unwrap_or_default()
     }
 
     fn api(&self, address: SocketAddr) -> Router {
         let prefix = &self.config.http_api_prefix;
-        let generator = self.generator.as_ref();
-        let scrape = generator
-            .map(|routes| routes.scrape_routes(self.tenancy, &self.tasks, address, prefix));
+        let scrape = match (self.scrape_proxy.clone(), &self.generator) {
+            (Some(proxy), _) => Some(proxy.routes(address, prefix)),
+            (None, Some(generator)) => {
+                Some(generator.scrape_routes(self.tenancy, &self.tasks, address, prefix))
+            }
+            (None, None) => None,
+        };
         // Series that are not restored yet would look like ended series to a scraper.
         let readiness = &self.pages.readiness;
         let scrape = scrape.map(|routes| readiness.serves_from(Stage::Joining, routes));
@@ -251,12 +270,12 @@ impl Routes {
             self.ui(pages.tenants.clone(), Some(prefix))
         };
         let missing = self.missing_services(&pages).routes();
-        let traceql = self.traceql_api();
+        let (traceql, ring_page) = (self.traceql_api(), self.ring_page(&pages));
         pages
             .routes()
             .merge(self.usage.routes())
             .merge(scrape.unwrap_or_default())
-            .merge(self.ring_page())
+            .merge(ring_page)
             .merge(self.services.clone().routes())
             .merge(missing)
             .merge(ui)

@@ -139,7 +139,10 @@ impl NodeRpcServer {
 
 /// Authenticates a calling node. Calls about deletions are rejected if node authentication is off:
 /// a deletion cannot be undone, and everyone who can reach the port could order one.
-fn authenticate(authentication: &NodeAuthentication, parts: &Parts) -> Result<(), Status> {
+pub(crate) fn authenticate(
+    authentication: &NodeAuthentication,
+    parts: &Parts,
+) -> Result<(), Status> {
     let peer = parts.extensions.get::<Arc<PeerIdentity>>();
     authentication
         .admit(&parts.headers, peer.map(|peer| &**peer))

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Cluster, EdgeRebalancer};
+use crate::cluster::{Cluster, EdgeRebalancer, HomeCalls, record_planned_stop};
 use crate::data_dir::DataDir;
 use crate::operator_commands::OperatorCommands;
 use crate::ports::ListenerKind;
@@ -57,6 +57,8 @@ pub(crate) struct Process {
     /// `None` outside a cluster.
     pub(crate) cluster: Option<Cluster>,
     /// `None` without other generators.
+    pub(crate) home_calls: Option<HomeCalls>,
+    /// `None` without other generators.
     pub(crate) edge_rebalancer: Option<EdgeRebalancer>,
     /// `None` without other generators.
     pub(crate) operator_commands: Option<OperatorCommands>,
@@ -91,6 +93,9 @@ pub(crate) struct StopLimits {
 /// Time limit for moving service-graph edges to other generators.
 const EDGE_TRANSFER_LIMIT: Duration = Duration::from_secs(5);
 
+/// Time limit for other generators to confirm the last copies and increments.
+const LAST_CALLS_LIMIT: Duration = Duration::from_secs(3);
+
 /// Time limit for forwarders to send their queues.
 const FORWARDER_LIMIT: Duration = Duration::from_secs(5);
 
@@ -117,6 +122,10 @@ impl Process {
     /// If canceled after the delay, the process keeps running without its intake.
     pub(crate) async fn stop(self) {
         self.readiness.enter(Stage::Stopping);
+        if let Some(calls) = &self.home_calls {
+            calls.homes.prepare_stop();
+            record_planned_stop(&self.storage);
+        }
         if let Some(cluster) = &self.cluster {
             cluster.announce_shutdown().await;
         }
@@ -124,6 +133,13 @@ impl Process {
         let start = Instant::now();
         let left = || self.limits.whole.saturating_sub(start.elapsed());
 
+        if let (Some(calls), Some(role)) = (&self.home_calls, &self.local_generator) {
+            // Other generators fetch the tenants over the internal listener, which is part of the intake.
+            let for_delivery = self.limits.flush.min(left() / 3);
+            calls
+                .hand_over(&role.remote_write, for_delivery, left() / 6)
+                .await;
+        }
         self.intake.shutdown.trigger();
         self.background.shutdown.trigger();
         // The listeners close requests that exceed the limit themselves, and need a moment for
@@ -145,6 +161,15 @@ impl Process {
             edge_rebalancer
                 .move_all(before_closing().min(EDGE_TRANSFER_LIMIT))
                 .await;
+        }
+        if let Some(calls) = &self.home_calls {
+            let patience = LAST_CALLS_LIMIT.min(before_closing() / 4);
+            if timeout(before_closing(), calls.stop(self.is_permanent(), patience))
+                .await
+                .is_err()
+            {
+                tracing::error!("the last collection did not finish in time; its samples are lost");
+            }
         }
         if let Some(cluster) = &self.cluster {
             // The ring is left only now, because distributors needed the responses to all their
@@ -212,28 +237,30 @@ impl Process {
         false
     }
 
-    /// Hands undelivered samples over to other generators. If none are left, removes this node's
-    /// identity.
-    async fn hand_over(&self, local_generator: &GeneratorRole, patience: Duration) {
-        let Some(cluster) = &self.cluster else {
-            return;
-        };
-        let targets = cluster.other_generators();
-        let generator = &local_generator.generator;
-        let (handed, is_flushed) = tokio::join!(
-            generator.hand_over_samples(&targets, patience),
-            self.flush_spans(patience)
-        );
-        if handed.left_samples > 0 || !is_flushed {
+    /// Removes this node's identity at a permanent stop, unless its disk still has something that is needed.
+    async fn remove_data(&self, local_generator: &GeneratorRole, patience: Duration) {
+        if !self.flush_spans(patience).await {
             return;
         }
+        // Receivers reject samples that are older than those of the next home, so keeping them does not help.
+        let drops_samples = self
+            .home_calls
+            .as_ref()
+            .is_some_and(|calls| calls.homes.has_successor());
         let (remote_write, operator_commands) = (
             local_generator.remote_write.clone(),
             self.operator_commands.clone(),
         );
         let storage = self.storage.clone();
         let cleared = spawn_blocking(move || {
-            if remote_write.remove_delivered_tenants() > 0 {
+            if drops_samples {
+                drop_undelivered_samples(&remote_write)?;
+            }
+            if let tenants @ 1.. = remote_write.remove_delivered_tenants() {
+                tracing::warn!(
+                    tenants,
+                    "receivers do not have all samples; start this generator again and remove it later"
+                );
                 return Ok(());
             }
             Node::forget(&storage)?;
@@ -265,19 +292,17 @@ impl Process {
         let (saved_sender, saved) = oneshot::channel();
         let generator = local_generator.generator.clone();
         let collect = move || {
-            if is_permanent {
-                let series = generator.stop_permanently();
-                tracing::info!(
-                    series,
-                    "this generator shuts down permanently; its series have ended"
-                );
-            } else {
+            // In a cluster, the last collection is done.
+            let homes = generator.homes();
+            if homes.is_none() {
                 generator.stop();
             }
             // The receiver is gone if the deadline has passed.
             let _ = collected_sender.send(());
-            if !is_permanent {
-                generator.save();
+            match homes {
+                Some(homes) if is_permanent => homes.discard(std::time::Instant::now()),
+                Some(homes) => homes.save(std::time::Instant::now()),
+                None => generator.save(),
             }
             let _ = saved_sender.send(());
         };
@@ -288,7 +313,7 @@ impl Process {
             tracing::error!("the last collection did not finish in time; its samples are lost");
         }
         let patience = match is_permanent {
-            // Undelivered samples are handed over afterwards, which takes time as well.
+            // Recent spans are copied afterwards, which takes time as well.
             true => before_closing() / 3,
             false => before_closing(),
         };
@@ -326,9 +351,26 @@ impl Process {
             );
         }
         if is_permanent {
-            self.hand_over(local_generator, before_closing()).await;
+            self.remove_data(local_generator, before_closing()).await;
         }
     }
+}
+
+/// Deletes the samples that receivers do not have, and logs their number. Blocks.
+fn drop_undelivered_samples(remote_write: &RemoteWrite) -> io::Result<()> {
+    let tenants = remote_write.undelivered_tenants();
+    let samples: io::Result<u64> = tenants
+        .iter()
+        .map(|tenant| remote_write.delete_tenant(tenant))
+        .sum();
+    if let samples @ 1.. = samples? {
+        tracing::warn!(
+            tenants = tenants.len(),
+            samples,
+            "receivers did not accept all samples in time, dropping the rest; other generators continue the counters"
+        );
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,24 +1,25 @@
 //! Starts all components in the order of their dependencies.
 
 mod components;
+mod restore;
 
 use std::sync::Arc;
 
 use block_storage::BlockStorage;
 use distributor::{Limits, UsageTracker};
-use generator::GeneratorConfig;
+use generator::{GeneratorConfig, Homes};
 use model::Clock;
 use overrides::user_configurable::store_config::Backend;
 use overrides::{Overrides, UserOverrides};
 use server::grpc::Health;
 use server::{Authentication, NodeAuthentication, Tenancy};
 use telemetry::error_chain;
-use tokio::sync::oneshot;
 
 use self::components::{Common, node_pushes, start_distributor, start_generator};
+use self::restore::restore;
 
 use crate::clock_monitor::ClockMonitor;
-use crate::cluster::{self, Cluster, EdgeRebalancer, host_name};
+use crate::cluster::{self, Cluster, EdgeRebalancer, HomeCalls, ScrapeProxy, host_name};
 use crate::component_metrics::ComponentMetrics;
 use crate::config::{Loaded, Target};
 use crate::data_dir::DataDir;
@@ -31,7 +32,7 @@ use crate::pages::services_api::Services;
 use crate::pages::tenants::Tenants;
 use crate::pages::{Pages, ShownConfig};
 use crate::ports::{self, ListenerKind};
-use crate::process::{Address, GeneratorRole, Process, ShutdownGroup, StopLimits};
+use crate::process::{Address, Process, ShutdownGroup, StopLimits};
 use crate::readiness::{Readiness, Stage};
 use crate::tenant_deletion::{self, OperatorFiles, TenantDeletionService};
 use crate::traceql_api::span_queries::{self, SpanQueries};
@@ -257,8 +258,11 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
     let edge_rebalancer = edge_rebalancer.map(|(part, cluster)| {
         EdgeRebalancer::new(cluster.clone(), part.generator.clone(), overrides.clone())
     });
+    let homes = local_generator
+        .as_ref()
+        .and_then(|part| part.generator.homes());
     if let Some(cluster) = &cluster {
-        cluster.report_load(rates, thresholds, &background);
+        cluster.report_load(rates, thresholds, homes.clone(), &background);
         cluster.check_health(&config, &overrides, &readiness, &background);
         if local_generator.is_none() {
             let idle = config.metrics_generator.retire_idle_tenants_after;
@@ -304,6 +308,10 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         let has_tls = port.options.tls.is_some();
         listener_plan::url(port.listener.local_addr(), has_tls)
     });
+    let scrape_proxy = cluster.clone().map(|cluster| {
+        let generator = homes.as_ref().map(Homes::generator);
+        ScrapeProxy::new(cluster, generator, overrides.clone(), tenancy, &pages.tasks)
+    });
     let routes = Routes {
         services,
         queries,
@@ -319,6 +327,7 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         generator: local_generator.as_ref().map(|part| part.generator.clone()),
         node_pushes,
         ring: cluster.as_ref().map(|cluster| cluster.ring.clone()),
+        scrape_proxy,
         operator_commands: operator_commands.clone(),
         user_overrides,
         deletion: tenant_deletion.clone(),
@@ -384,6 +393,9 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         addresses,
         local_generator,
         block_storage,
+        home_calls: homes
+            .zip(cluster.clone())
+            .map(|(homes, cluster)| HomeCalls::start(homes, cluster)),
         cluster,
         edge_rebalancer,
         operator_commands,
@@ -395,45 +407,6 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         storage,
         data_dirs,
     })
-}
-
-/// Restores the state of the last run: undelivered samples, unfinished deletions and series.
-/// Nothing can fail after this, so the saved series are then removed from the disk.
-///
-/// If canceled, everything stays on disk for the next start.
-async fn restore(
-    part: &GeneratorRole,
-    tenant_deletion: Option<&TenantDeletionService>,
-    overrides: &Overrides,
-    background: &ShutdownGroup,
-) {
-    let (remote_write, overrides) = (part.remote_write.clone(), overrides.clone());
-    let resume = move || {
-        remote_write.resume(|tenant| generator::destinations(&overrides.for_tenant(tenant)));
-    };
-    run_on_thread(background, resume).await;
-    if let Some(tenant_deletion) = tenant_deletion {
-        // Deletions come first, so that the series of deleted tenants are not restored.
-        tenant_deletion.resume_deletions();
-    }
-    let generator = part.generator.clone();
-    if let Some(read) = run_on_thread(background, move || generator.restore()).await {
-        read.remove();
-    }
-}
-
-/// Runs slow work on its own thread while listeners are served. Returns `None` if it panicked,
-/// which is logged. If canceled, the work continues.
-async fn run_on_thread<T: Send + 'static>(
-    background: &ShutdownGroup,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Option<T> {
-    let (sender, receiver) = oneshot::channel();
-    background.tasks.spawn_thread("restore", move || {
-        // The receiver is gone if a signal has ended the start.
-        let _ = sender.send(work());
-    });
-    receiver.await.ok()
 }
 
 /// Returns whether an operator has set this generator to read-only.

@@ -195,6 +195,18 @@ impl GeneratorClients {
         Connection::new(self.target(member)).channel()
     }
 
+    /// Returns the sorted ids of active generators to which the last attempt to connect has failed.
+    pub fn unreachable(&self) -> Vec<String> {
+        let (placement, clients) = (self.0.ring.placement(), self.0.by_id.load());
+        let unreachable = placement.members().iter().filter(|member| {
+            let client = clients
+                .get(&member.id)
+                .filter(|client| client.address == member.address);
+            member.owns_tokens() && client.is_some_and(|client| client.connection.has_failed())
+        });
+        unreachable.map(|member| member.id.to_string()).collect()
+    }
+
     /// Returns the headers by which other nodes authenticate calls of this node.
     pub fn authentication_headers(&self) -> HeaderMap {
         let token = self.0.token.iter();
@@ -285,10 +297,16 @@ impl GeneratorClient {
         self.metrics.count_push(outcome);
     }
 
-    /// Records spans that an incarnation of the generator has applied, and the interval in which it
-    /// collects their samples.
-    pub(crate) fn record_applied(&self, incarnation: u64, spans: u64, interval: Duration) {
-        self.metrics.record_applied(incarnation, spans, interval);
+    /// Records spans that an incarnation of the generator has applied, and the time until a crash no longer
+    /// loses them.
+    pub(crate) fn record_applied(&self, incarnation: u64, spans: u64, until_safe: Duration) {
+        self.metrics.record_applied(incarnation, spans, until_safe);
+    }
+
+    /// Does the same for spans that a helper will send to this generator.
+    pub(crate) fn record_forwarded(&self, incarnation: u64, spans: u64, until_safe: Duration) {
+        self.metrics
+            .record_forwarded(incarnation, spans, until_safe);
     }
 
     /// Makes a gRPC call and returns the message of the response, if it arrives within
@@ -369,6 +387,7 @@ impl GeneratorClient {
         let not_sent = |error| CallOutcome::NotSent {
             reason: telemetry::error_chain(&error).to_string(),
         };
+        let _waiting = connection.begin_call();
         let mut sender = connection.sender.clone().ready().await.map_err(not_sent)?;
         let (response, body) = sender.send_request(call, false).map_err(not_sent)?;
         let mut body = RequestBody {

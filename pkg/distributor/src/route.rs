@@ -1,13 +1,13 @@
 //! Routes a push to the generators of a cluster, each of which owns the spans of some traces.
 //!
-//! The request is split by trace id into one *share* for each generator. The client gets its OK
-//! once every generator has applied its share.
+//! The request is split by trace id into one *share* for each generator. Most tenants have one generator, which
+//! gets the request unchanged. The client gets its OK once every generator has applied its share.
 //!
 //! A share that is not applied at once is retried:
 //!
 //! - If it was certainly not applied, it goes to the next owner in the ring immediately.
 //! - If that is in doubt, the same bytes go to the same generator again, which deduplicates them.
-//!   Only when that generator is dead, or out of reach for too long, do they go to the next owner,
+//!   Only when that generator is dead, or out of reach for two seconds, do they go to the next owner,
 //!   and their spans are counted as possibly duplicated.
 //!
 //! If a part is not applied in the end, the client gets an error and sends the whole request again.
@@ -29,11 +29,11 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use model::{ClusterSeed, Push, PushError, PushOutcome, PushSpans, TraceTokens};
+use model::{Clock, ClusterSeed, Push, PushError, PushOutcome, PushSpans, TraceTokens};
 use otlp::WireError;
 use otlp::split::{Split, SplitPlan};
-use overrides::Overrides;
-use ring::{Member, MemberIndex, RingView, placement_hash};
+use overrides::{Overrides, TenantConfig};
+use ring::{Member, MemberIndex, RingView, ShardSettings, placement_hash};
 use server::MemoryBudget;
 use tokio::time::Instant;
 
@@ -89,6 +89,8 @@ pub struct ClusterPusherDependencies {
     /// Whether the same bytes of a tenant within two minutes count as the same push, which is also
     /// what generators assume. If `false`, no push is remembered.
     pub deduplicate_pushes: bool,
+    /// The clock by which generators collect.
+    pub clock: Clock,
     /// Where pushes are counted.
     pub metrics: DistributorMetrics,
 }
@@ -179,18 +181,15 @@ struct PushRouter<'a> {
     dependencies: &'a ClusterPusherDependencies,
     push: &'a Push,
     tokens: TraceTokens,
-    ring_size: usize,
-    collection_interval: Duration,
+    settings: Arc<TenantConfig>,
     deadline: Instant,
 }
 
 impl<'a> PushRouter<'a> {
     fn new(dependencies: &'a ClusterPusherDependencies, push: &'a Push, deadline: Instant) -> Self {
-        let settings = dependencies.overrides.for_tenant(&push.tenant);
         Self {
             tokens: TraceTokens::new(dependencies.seed, &push.tenant),
-            ring_size: usize::try_from(settings.ring_size).unwrap_or(usize::MAX),
-            collection_interval: settings.registry.collection_interval,
+            settings: dependencies.overrides.for_tenant(&push.tenant),
             dependencies,
             push,
             deadline,
@@ -274,7 +273,11 @@ impl<'a> PushRouter<'a> {
         state: &mut RequestState<'_>,
     ) -> Result<(), WireError> {
         let ring = &self.dependencies.ring;
-        let shard = ring.shard(&self.push.tenant, self.ring_size);
+        let settings = ShardSettings {
+            size: self.settings.ring_size,
+            home: &self.settings.home_generator,
+        };
+        let shard = ring.shard_of(&self.push.tenant, settings);
         let excluded = member_indexes(shard.placement().members(), &unrouted.excluded);
         let shard = if excluded.is_empty() {
             shard
@@ -282,8 +285,12 @@ impl<'a> PushRouter<'a> {
             shard.without(&excluded)
         };
         let placement = shard.placement();
+        let only = shard.only_member();
+        let home = only
+            .filter(|_| excluded.is_empty())
+            .or_else(|| shard.homes().first().copied());
         let plan = SplitPlan::new(&unrouted.request, |trace_id| {
-            let owner = shard.owner(self.tokens.of(trace_id));
+            let owner = only.or_else(|| shard.owner(self.tokens.of(trace_id)));
             owner.map(|MemberIndex(index)| index)
         })?;
         let Some(split) = self.split(&unrouted.request, &plan, counts, state)? else {
@@ -296,7 +303,9 @@ impl<'a> PushRouter<'a> {
                 continue;
             };
             unrouted.request = share.request;
-            let delivery = self.delivery(owner, hash, &unrouted, share.spans);
+            let mut delivery = self.delivery(owner, hash, &unrouted, share.spans);
+            let other_home = home.filter(|home| home.0 != share.owner && owner.can_be_home);
+            delivery.other_home = other_home.and_then(|home| placement.member(home)).cloned();
             self.start_delivery(delivery, deliveries, state);
         }
         Ok(())
@@ -349,7 +358,8 @@ impl<'a> PushRouter<'a> {
             placement,
             request: unrouted.request.clone(),
             spans,
-            collection_interval: self.collection_interval,
+            collection_interval: self.settings.registry.collection_interval,
+            other_home: None,
             excluded: unrouted.excluded.clone(),
             in_doubt_since: None,
             deadline: self.deadline,

@@ -130,6 +130,14 @@ impl Activity {
         }
     }
 
+    /// Continues with another registry, whose counts so far do not belong to the recent activity.
+    pub(crate) fn restart(&self, registry: &Registry, sources: &MetricTables<'_>, now_ms: i64) {
+        let mut recorded = self.recorded.lock();
+        if recorded.baselines.is_some() {
+            recorded.start(registry, sources, now_ms);
+        }
+    }
+
     /// Moves the baselines forward for a tenant that was idle since the last call. Without this,
     /// the idle time would lower the rates of the spans after it.
     pub(crate) fn skip_idle_time(&self, now_ms: i64) {
@@ -265,12 +273,15 @@ fn hour_of<'h>(
 
 impl Generator {
     /// Returns the recent activity of a tenant's services, with details of the service `detail`;
-    /// `None` if this generator has no instance of the tenant.
+    /// `None` if this generator has no series of the tenant.
     ///
     /// This reads all label sets of the tenant, which takes about 0.1 µs for each. Pushes do not
     /// wait for it.
     pub fn activity(&self, tenant: &TenantId, detail: Option<&str>) -> Option<ActivityReport> {
-        Some(self.instance(tenant)?.activity(detail))
+        let instance = self
+            .instance(tenant)
+            .filter(|instance| instance.is_home())?;
+        Some(instance.activity(detail))
     }
 }
 

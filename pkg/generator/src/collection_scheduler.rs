@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lifecycle::Shutdown;
-use model::{ClockState, Exemplar, HistogramSample, LabelSet, Point, SampleSink, Series, TenantId};
-use xxhash_rust::xxh3::xxh3_64;
+use model::{ClockState, TenantId, next_collection_ms};
 
 use crate::generator::Dependencies;
+use crate::homes::Homes;
 use crate::instance::Instance;
 use crate::tenant_instances::Tenants;
 
@@ -27,24 +27,13 @@ const EDGE_EXPIRY_INTERVAL_MS: i64 = 1_000;
 /// times would be far in the future.
 const MAX_STEP_BACK_MS: i64 = 1_000;
 
-/// A sink that discards all samples.
-#[derive(Debug)]
-pub(crate) struct DiscardSink;
-
-impl SampleSink for DiscardSink {
-    fn label_set(&mut self, _: LabelSet<'_>) {}
-
-    fn series(&mut self, _: Series<'_>, _: &[Point], _: Option<Exemplar>) {}
-
-    fn histogram(&mut self, _: &str, _: &[HistogramSample<'_>], _: Option<Exemplar>) {}
-}
-
 /// Collects every tenant at its interval until shutdown, and removes the instances of tenants that
 /// have been idle for long enough. Changed settings are applied at each collection, so they take
 /// effect even if the tenant sends no spans.
 pub(crate) fn run(
     tenants: &Tenants,
     dependencies: &Dependencies,
+    homes: Option<Homes>,
     shutdown: &Shutdown,
     forget: impl Fn(&TenantId) -> bool,
 ) {
@@ -73,7 +62,10 @@ pub(crate) fn run(
         schedule.expire_edges(now_ms);
         while let Some((tenant, instance)) = schedule.next_due(clock.corrected_millis()) {
             instance.update(overrides);
-            instance.collect();
+            match &homes {
+                Some(homes) => homes.collect(&tenant, Instant::now()),
+                None => instance.collect(),
+            }
             let may_retire = instance.may_retire(*retire_after);
             drop(instance);
             // Checked again while no push can start, because one may have arrived since.
@@ -119,8 +111,7 @@ impl Schedule {
                 *known = weak;
                 continue;
             }
-            let interval = interval_ms(&instance);
-            let next = next_after(now_ms, interval, phase(&tenant, interval));
+            let next = next_time(&tenant, &instance, now_ms);
             self.due.push(Reverse((next, tenant.clone())));
             self.instances.insert(tenant, weak);
         }
@@ -143,8 +134,7 @@ impl Schedule {
                 self.instances.remove(&tenant);
                 continue;
             };
-            let interval = interval_ms(&instance);
-            let next = next_after(now_ms, interval, phase(&tenant, interval));
+            let next = next_time(&tenant, &instance, now_ms);
             self.due.push(Reverse((next, tenant.clone())));
             return Some((tenant, instance));
         }
@@ -158,32 +148,10 @@ impl Schedule {
     }
 }
 
-fn interval_ms(instance: &Instance) -> i64 {
-    let interval = instance.config().registry.collection_interval;
-    i64::try_from(interval.as_millis()).map_or(i64::MAX, |interval| interval.max(1))
-}
-
-/// Returns the tenant's fixed offset within its interval, so that collections are spread over time.
-fn phase(tenant: &TenantId, interval_ms: i64) -> i64 {
-    (xxh3_64(tenant.as_str().as_bytes()) % interval_ms.unsigned_abs().max(1)) as i64
-}
-
-/// Returns the first time after `now_ms` that is `phase` into an interval.
-fn next_after(now_ms: i64, interval_ms: i64, phase: i64) -> i64 {
-    let into = (now_ms - phase).rem_euclid(interval_ms);
-    now_ms.saturating_add(interval_ms - into)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn next_time_keeps_the_phase() {
-        for (now_ms, want) in [(100, 105), (104, 105), (105, 120), (119, 120)] {
-            assert_eq!(next_after(now_ms, 15, 0), want);
-        }
-        assert_eq!(next_after(100, 15, 7), 112);
-        assert_eq!(next_after(112, 15, 7), 127);
-    }
+fn next_time(tenant: &TenantId, instance: &Instance, now_ms: i64) -> i64 {
+    next_collection_ms(
+        tenant,
+        instance.config().registry.collection_interval,
+        now_ms,
+    )
 }

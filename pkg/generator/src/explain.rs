@@ -12,8 +12,6 @@ use otlp::{AnyValue, WireError};
 use overrides::TenantConfig;
 use serde::Serialize;
 
-use crate::instance::InstanceLabel;
-
 mod changed_series;
 mod find_example;
 mod request_explainer;
@@ -31,8 +29,8 @@ pub struct ExplainRequest<'a> {
     pub tenant: TenantId,
     /// The tenant's settings.
     pub config: Arc<TenantConfig>,
-    /// The label with the generator that writes the series.
-    pub instance_label: InstanceLabel,
+    /// The instance id of the generator that writes the series.
+    pub instance_label: Arc<str>,
     /// An OTLP request in protobuf.
     pub request: &'a [u8],
     /// The arrival time of all spans, in nanoseconds since the Unix epoch. With `None` each span

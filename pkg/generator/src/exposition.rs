@@ -32,9 +32,6 @@ pub(crate) enum Format {
 
 /// Writes metrics in one format: for each metric the family and its series, and then the end.
 pub(crate) trait Exposition: SampleSink {
-    /// Returns whether the format has exemplars.
-    fn has_exemplars(&self) -> bool;
-
     /// Starts a metric.
     fn family(&mut self, family: &Family);
 
@@ -180,10 +177,6 @@ impl Text {
 }
 
 impl Exposition for Text {
-    fn has_exemplars(&self) -> bool {
-        self.format == Format::OpenMetrics
-    }
-
     fn family(&mut self, family: &Family) {
         let (kind, suffix, last) = match family.kind {
             MetricKind::Counter => ("counter", "_total", Some("_total")),
@@ -246,7 +239,7 @@ impl SampleSink for Text {
             return;
         };
         self.sample(series.name, series.le, point.value);
-        if let Some(exemplar) = exemplar {
+        if let Some(exemplar) = exemplar.filter(|_| self.format == Format::OpenMetrics) {
             self.exemplar(exemplar);
         }
         self.text.push('\n');

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lifecycle::{Shutdown, TaskGroup};
 use model::{Clock, Push, PushError, PushOutcome, PushSpans, TenantId};
@@ -16,8 +16,9 @@ use span_store::{SpanStore, TenantLimits};
 
 use crate::activity::ActivityMemory;
 use crate::collection_scheduler;
+use crate::homes::{HomeState, Homes};
 use crate::instance::query_counters;
-use crate::instance::{Identity, Instance, InstanceLabel, destinations, limits};
+use crate::instance::{Identity, Instance, destinations, helper_limits, limits};
 use crate::metrics::GeneratorMetrics;
 use crate::push_deduplication::{EarlierPush, PushDeduplicator, SharedCapacity};
 use crate::state_dir::StateDir;
@@ -47,8 +48,8 @@ pub struct Dependencies {
     /// Whether a push that was applied within the last two minutes is recognized and not applied
     /// again.
     pub deduplicate_pushes: bool,
-    /// The label that identifies this generator in series.
-    pub instance_label: InstanceLabel,
+    /// The instance id of this generator, for tenants that configure a label with it.
+    pub instance_label: Arc<str>,
     /// The directory in which a planned stop saves the series of tenants for the next start. `None`
     /// if series are not saved.
     pub state_dir: Option<PathBuf>,
@@ -99,6 +100,8 @@ struct Inner {
     state_dir: Option<StateDir>,
     tenants: Tenants,
     capacity: SharedCapacity,
+    /// `None` outside a cluster.
+    homes: Option<Arc<HomeState>>,
     /// Whether pushes are rejected. Every push holds a read lock while it is applied, so the last
     /// collection, which follows the write lock, includes it.
     stopped: RwLock<bool>,
@@ -109,7 +112,13 @@ struct Inner {
 impl Generator {
     /// Creates a generator without tenants. A tenant starts with its first push.
     pub fn new(dependencies: Dependencies) -> Self {
+        Self::with_homes(dependencies, None)
+    }
+
+    /// Creates a generator whose instances start as helpers if there is a state for homes.
+    pub(crate) fn with_homes(dependencies: Dependencies, homes: Option<Arc<HomeState>>) -> Self {
         Self(Arc::new(Inner {
+            homes,
             state_dir: dependencies.state_dir.clone().map(StateDir::new),
             dependencies,
             tenants: Tenants::default(),
@@ -127,6 +136,17 @@ impl Generator {
         let mut deletions = self.0.deleted_ms.lock();
         let last = deletions.entry(tenant.clone()).or_default();
         *last = deleted_ms.max(*last);
+    }
+
+    /// Returns the time of a tenant's last deletion, in milliseconds since the Unix epoch.
+    pub(crate) fn deleted_ms(&self, tenant: &TenantId) -> Option<i64> {
+        self.0.deleted_ms.lock().get(tenant).copied()
+    }
+
+    /// Returns its part in the agreement on homes; `None` outside a cluster.
+    pub fn homes(&self) -> Option<Homes> {
+        let state = self.0.homes.clone()?;
+        Some(Homes::of(self.clone(), state))
     }
 
     /// Starts the thread that collects all tenants until shutdown, one that maintains recent spans, and
@@ -169,7 +189,7 @@ impl Generator {
                 dependencies,
                 ..
             } = &*generator.0;
-            collection_scheduler::run(tenants, dependencies, &shutdown, forget);
+            collection_scheduler::run(tenants, dependencies, generator.homes(), &shutdown, forget);
         });
     }
 
@@ -185,9 +205,9 @@ impl Generator {
 
     /// Rejects new pushes, waits for pushes in progress, and collects every tenant one last time.
     ///
-    /// Blocks for as long as a collection of all tenants takes.
+    /// Blocks for as long as a collection of all tenants takes. In a cluster, use [`Homes::stop`].
     pub fn stop(&self) {
-        *self.0.stopped.write() = true;
+        self.reject_pushes();
         for (tenant, instance) in self.0.tenants.all() {
             instance.collect_last();
             let is_saved = self.0.state_dir.is_some() && instance.is_saved_at_stop();
@@ -196,18 +216,9 @@ impl Generator {
         self.metrics().log_totals();
     }
 
-    /// Stops a generator that will not restart. In addition to [`stop`](Self::stop), it ends every
-    /// series with a staleness marker after its last value, because no other process continues it.
-    /// Returns the number of series that ended. Do not call [`save`](Self::save) afterwards.
-    pub fn stop_permanently(&self) -> u64 {
+    /// Rejects new pushes, and waits for pushes in progress.
+    pub(crate) fn reject_pushes(&self) {
         *self.0.stopped.write() = true;
-        let mut ended = 0;
-        for (tenant, instance) in self.0.tenants.all() {
-            ended += instance.end_series();
-            log_waiting_spans(&tenant, &instance, false);
-        }
-        self.metrics().log_totals();
-        ended
     }
 
     /// Runs an operation that must not run once the generator has stopped. A stop waits for the
@@ -226,11 +237,6 @@ impl Generator {
         self.0.dependencies.remote_write.as_ref()
     }
 
-    /// Returns the instance id of this generator, which is unique in its cluster.
-    pub(crate) fn id(&self) -> &str {
-        &self.0.dependencies.instance_label.value
-    }
-
     pub(crate) fn instance(&self, tenant: &TenantId) -> Option<Arc<Instance>> {
         self.0.tenants.get(tenant)
     }
@@ -247,7 +253,16 @@ impl Generator {
     ///
     /// [`ApplyError`]. Then this call has applied nothing.
     pub(crate) fn apply(&self, push: &Push) -> Result<PushOutcome, ApplyError> {
-        Ok(self.with_instance(&push.tenant, |instance| instance.push(push))??)
+        let apply = |instance: &Instance| {
+            // Only a cluster needs the load of tenants.
+            let start = self.0.homes.as_ref().map(|_| Instant::now());
+            let outcome = instance.push(push);
+            if let Some(start) = start {
+                instance.add_busy_time(start.elapsed());
+            }
+            outcome
+        };
+        Ok(self.with_instance(&push.tenant, apply)??)
     }
 
     /// Runs an operation on a tenant's instance, and starts the instance if there is none. A stop
@@ -269,8 +284,13 @@ impl Generator {
         let instance = tenants
             .get_or_start(tenant, || self.start(tenant))
             .map_err(|DeletionInProgress| Closed::TenantDeletion)?;
-        instance.update_unless_collecting(&self.0.dependencies.overrides);
+        self.update_settings(&instance);
         Ok(take(&instance))
+    }
+
+    /// Applies changed settings to an instance, unless it is being collected.
+    pub(crate) fn update_settings(&self, instance: &Instance) {
+        instance.update_unless_collecting(&self.0.dependencies.overrides);
     }
 
     /// Returns the outcome of an earlier copy of a push, without applying the push.
@@ -332,14 +352,21 @@ impl Generator {
         // instance is therefore built without holding the lock on all tenants.
         let instance = self.start_with(&header.tenant, registry);
         instance.resume(header);
+        if self.0.homes.is_some() {
+            instance.end_series_of_this_generator(header.saved_ms, self.max_lanes());
+        }
         tenants.get_or_start(&header.tenant, || instance)
     }
 
     fn start(&self, tenant: &TenantId) -> Instance {
-        let limits = limits(&self.config_of(tenant));
-        let instance = self.start_with(tenant, Registry::new(limits, self.max_lanes()));
-        if let Some(deleted_ms) = self.0.deleted_ms.lock().get(tenant) {
-            instance.start_series_after(*deleted_ms);
+        let config = self.config_of(tenant);
+        let registry = match self.0.homes {
+            Some(_) => Registry::for_increments(helper_limits(&config), self.max_lanes()),
+            None => Registry::new(limits(&config), self.max_lanes()),
+        };
+        let instance = self.start_with(tenant, registry);
+        if let Some(deleted_ms) = self.deleted_ms(tenant) {
+            instance.start_series_after(deleted_ms);
         }
         instance
     }
@@ -357,6 +384,7 @@ impl Generator {
             ..
         } = &self.0.dependencies;
         let config = overrides.for_tenant(tenant);
+        let seed = self.0.homes.as_ref().map(|homes| homes.seed());
         let writer = remote_write
             .as_ref()
             .map(|remote_write| remote_write.writer(tenant, &destinations(&config)));
@@ -368,7 +396,8 @@ impl Generator {
             config,
             clock.clone(),
             metrics.for_tenant(tenant),
-            deduplicate_pushes.then(|| PushDeduplicator::new(self.0.capacity.clone())),
+            deduplicate_pushes
+                .then(|| PushDeduplicator::new(self.0.capacity.clone()).with_seed(seed)),
             writer,
             registry,
         )
@@ -388,7 +417,7 @@ fn span_limits(config: &TenantConfig) -> TenantLimits {
     }
 }
 
-fn log_waiting_spans(tenant: &TenantId, instance: &Instance, is_saved: bool) {
+pub(crate) fn log_waiting_spans(tenant: &TenantId, instance: &Instance, is_saved: bool) {
     let spans = instance.waiting_spans();
     if spans > 0 && !is_saved {
         tracing::info!(%tenant, spans, "spans that still wait for their counterpart will be missing in the service graph");

@@ -4,24 +4,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use model::{Clock, Push, PushError, PushOutcome, SampleSink, TenantId};
+use model::{Clock, Push, PushError, PushOutcome, TenantId};
 use overrides::{Overrides, Processor, TenantConfig};
-use parking_lot::{Mutex, MutexGuard};
-use registry::{Collection, Consumer, Registry};
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use registry::Registry;
 use remote_write::TenantWriter;
 use span_store::SpanStore;
 
 use crate::activity::Activity;
-use crate::collection_scheduler::DiscardSink;
 use crate::metrics::TenantMetrics;
 use crate::processors::service_graphs::EdgeStore;
-use crate::processors::span_metrics::sanitization_estimate::CountingSink;
 use crate::push_deduplication::PushDeduplicator;
 use crate::push_processing::ProcessedPush;
 use crate::receive_rate::Rates;
 use crate::span_ledger::Ledger;
 use crate::time_slack::TimeSlack;
 
+mod collection;
+mod held_samples;
+mod home_and_helper;
 mod idle;
 mod inspection_recorder;
 mod inspection_report;
@@ -40,56 +41,22 @@ mod trial_shadow;
 mod waiting_span_transfer;
 mod warnings;
 
+pub(crate) use self::held_samples::HeldSamples;
+use self::home_and_helper::RoleCounters;
 use self::observers::Observers;
-use self::sample_times::SampleTimes;
 use self::settings::Settings;
+pub(crate) use self::settings::helper_limits;
 pub use self::settings::{destinations, limits};
 pub(crate) use self::trial_shadow::Shadow;
 pub(crate) use self::waiting_span_transfer::EdgeImport;
 use self::warnings::Warnings;
 
-/// Exemplars are no longer kept for scrapes if the last one was this long ago, in milliseconds.
-const EXEMPLAR_SCRAPE_TIMEOUT_MS: i64 = 5 * 60_000;
-
 /// Identifies the tenant and the generator of the series.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(crate) tenant: TenantId,
-    /// The label that may name the generator.
-    pub(crate) instance_label: InstanceLabel,
-}
-
-/// The label that names the generator of a series. Without it, two generators of a cluster would
-/// write samples of the same series.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InstanceLabel {
-    /// The label name for tenants whose `registry.instance_label_name` is empty. Empty for no
-    /// label. In a cluster every series has this label, so that no two generators write the same
-    /// series.
-    pub default_name: Arc<str>,
-    /// The generator's instance id.
-    pub value: Arc<str>,
-}
-
-/// Creates a label that only those tenants get that configure a name for it.
-impl<T: Into<Arc<str>>> From<T> for InstanceLabel {
-    fn from(value: T) -> Self {
-        Self {
-            default_name: Arc::default(),
-            value: value.into(),
-        }
-    }
-}
-
-/// The kind of a collection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CollectionKind {
-    /// A periodic collection.
-    Regular,
-    /// The last collection before the process ends.
-    Last,
-    /// The last collection before the tenant is deleted. Every series ends.
-    Deletion,
+    /// The generator's instance id, for tenants that configure a label with it.
+    pub(crate) instance_label: Arc<str>,
 }
 
 /// The state of one tenant: its settings, processors and series.
@@ -97,11 +64,14 @@ enum CollectionKind {
 pub(crate) struct Instance {
     identity: Identity,
     clock: Clock,
-    registry: Registry,
     edges: EdgeStore,
     settings: ArcSwap<Settings>,
     /// Serializes changes of settings and collections. Pushes never wait for it.
     serial: Mutex<()>,
+    /// Whatever adds to the registry holds a read lock. Replacing the registry takes the write lock, after
+    /// `serial`.
+    updating: RwLock<()>,
+    role: RoleCounters,
     metrics: TenantMetrics,
     deduplicator: Option<PushDeduplicator>,
     writer: Option<TenantWriter>,
@@ -142,7 +112,7 @@ impl Instance {
         registry: Registry,
     ) -> Self {
         let now_ms = clock.unix_millis();
-        let settings = Settings::new(&identity, config, &registry, None, now_ms);
+        let settings = Settings::new(&identity, config, &Arc::new(registry), None, now_ms);
         settings.note_processors(&metrics);
         // Even after a crash, no new sample may be older than one that was sent before, because
         // receivers reject samples that are out of order.
@@ -150,10 +120,11 @@ impl Instance {
         Self {
             identity,
             clock,
-            registry,
             edges: EdgeStore::default(),
             settings: ArcSwap::from_pointee(settings),
             serial: Mutex::new(()),
+            updating: RwLock::new(()),
+            role: RoleCounters::default(),
             metrics,
             deduplicator,
             writer,
@@ -173,8 +144,14 @@ impl Instance {
         }
     }
 
-    pub(crate) fn registry(&self) -> &Registry {
-        &self.registry
+    /// Returns the registry. That of a helper has only increments.
+    pub(crate) fn registry(&self) -> Arc<Registry> {
+        Arc::clone(&self.settings.load().registry)
+    }
+
+    /// Returns the registry if it has the tenant's series.
+    pub(crate) fn series(&self) -> Option<Arc<Registry>> {
+        Some(self.registry()).filter(|registry| !registry.holds_increments())
     }
 
     pub(crate) fn config(&self) -> Arc<TenantConfig> {
@@ -215,7 +192,12 @@ impl Instance {
         if Arc::ptr_eq(&before.config, &config) {
             return;
         }
-        self.registry.set_limits(limits(&config));
+        before
+            .registry
+            .set_limits(match before.registry.holds_increments() {
+                true => helper_limits(&config),
+                false => limits(&config),
+            });
         if let Some(writer) = &self.writer {
             writer.set_destinations(&destinations(&config));
         }
@@ -223,7 +205,7 @@ impl Instance {
         let next = Settings::new(
             &self.identity,
             config,
-            &self.registry,
+            &before.registry,
             Some(&before),
             now_ms,
         );
@@ -272,7 +254,7 @@ impl Instance {
         if push.skip_metrics {
             reading.ledger = Ledger::skipped(reading.ledger.received);
         } else {
-            settings.apply(&mut reading, &self.registry, &self.edges, now_ms);
+            settings.apply(&mut reading, &self.edges, now_ms);
             reading.note_processors_off();
         }
         if let Some(stored) = reading.stored_spans() {
@@ -282,6 +264,7 @@ impl Instance {
             observers.apply(push, reading.ledger.received, slack, now);
         }
         let ledger = reading.ledger;
+        self.add_uncopied_spans(ledger.received);
         match settings.config.processors.iter().next() {
             Some(_) => self.metrics.pushed(push.request.len(), &ledger),
             None => self
@@ -311,6 +294,7 @@ impl Instance {
         if self.edges.is_idle() {
             return ledger;
         }
+        let _updating = self.updating.read();
         let settings = self.settings.load();
         if let (Some(service_graphs), Some(tables)) = (
             &settings.processors.service_graphs,
@@ -318,7 +302,13 @@ impl Instance {
         ) {
             let now_ms = self.clock.corrected_millis();
             let edges = self.edges.expire(service_graphs.rules(), now_ms);
-            tables.apply(&edges, service_graphs, &self.registry, now_ms, &mut ledger);
+            tables.apply(
+                &edges,
+                service_graphs,
+                &settings.registry,
+                now_ms,
+                &mut ledger,
+            );
             self.metrics.settled(&ledger);
             self.note_edges();
             self.metrics.edge_store_bytes(self.edges.size());
@@ -346,140 +336,6 @@ impl Instance {
     fn note_edges(&self) {
         let (items, waiting_spans) = (self.edges.items(), self.edges.waiting_spans());
         self.metrics.edges(items, waiting_spans);
-    }
-
-    /// Collects all series and appends their samples to remote write.
-    pub(crate) fn collect(&self) {
-        self.collect_once(CollectionKind::Regular);
-    }
-
-    /// Collects all series, and returns how many ended.
-    fn collect_once(&self, kind: CollectionKind) -> u64 {
-        self.expire_edges();
-        if let Some(deduplicator) = &self.deduplicator {
-            deduplicator.forget(self.clock.unix_nanos());
-        }
-        let _serial = self.serial.lock();
-        let is_last = kind != CollectionKind::Regular;
-        // A periodic collection may have waited for the lock during the last one. It must not write
-        // values after the staleness markers.
-        if self.is_stopped.fetch_or(is_last, Ordering::Relaxed) {
-            return 0;
-        }
-        let mut ended = 0;
-        self.record_activity();
-        self.forget_inspections();
-        self.log_warnings();
-        if self.is_idle_now() {
-            self.metrics.collected_nothing();
-        } else {
-            ended = self.collect_all(kind);
-        }
-        let now_ms = self.clock.unix_millis();
-        self.rates.note(now_ms, self.metrics.received());
-        self.collected_ms.store(now_ms, Ordering::Relaxed);
-        ended
-    }
-
-    fn collect_all(&self, kind: CollectionKind) -> u64 {
-        let (settings, updates) = (self.settings.load(), self.registry.updates());
-        let pushed_ms = self.first_push_ms.swap(0, Ordering::Relaxed);
-        let config = &settings.config.registry;
-        let ends = match kind {
-            CollectionKind::Regular => false,
-            CollectionKind::Last => config.stale_on_shutdown,
-            CollectionKind::Deletion => true,
-        };
-        let ended = match &self.writer {
-            Some(writer) if !config.disable_collection => {
-                self.end_former_labels(writer, &settings);
-                let mut append =
-                    writer.append(&settings.external_labels, &config.trace_id_label_name);
-                append.pushed_since(pushed_ms);
-                let ended = self.collect_to_the_end(&settings, ends, &mut append);
-                append.commit();
-                ended
-            }
-            // Without remote write, collections still have to end idle series.
-            _ => self.collect_to_the_end(&settings, ends, &mut DiscardSink),
-        };
-        let limits = limits(&settings.config);
-        let labels = self.registry.label_stats();
-        self.metrics
-            .collected(self.registry.stats(), limits, &labels);
-        if pushed_ms != 0 {
-            self.active_ms
-                .store(self.clock.unix_millis(), Ordering::Relaxed);
-        } else {
-            self.mark_idle_if_settled(&settings, updates);
-        }
-        ended
-    }
-
-    /// Ends the series under their previous external labels if those have changed.
-    fn end_former_labels(&self, writer: &TenantWriter, settings: &Settings) {
-        let mut collected = self.collected_labels.lock();
-        let former = collected.replace(settings.external_labels.clone());
-        let Some(former) = former.filter(|former| *former != settings.external_labels) else {
-            return;
-        };
-        let label = &settings.config.registry.trace_id_label_name;
-        let mut append = writer.append(&former, label);
-        let last_ms = self.last_sample_ms.load(Ordering::Relaxed);
-        let times = SampleTimes::new(self.clock.corrected_millis(), last_ms);
-        self.registry.write_ends(times.now_ms, &mut append);
-        append.commit();
-    }
-
-    /// Collects all series once, or twice if they end. Returns how many ended.
-    fn collect_to_the_end(
-        &self,
-        settings: &Settings,
-        ends: bool,
-        sink: &mut impl SampleSink,
-    ) -> u64 {
-        if ends {
-            // The last values come first. A staleness marker follows a value and does not replace
-            // it.
-            self.collect_into(settings, false, sink);
-        }
-        self.collect_into(settings, ends, sink)
-    }
-
-    /// Collects all series. With `ends`, each gets a staleness marker instead of a value. Returns
-    /// how many ended.
-    fn collect_into(&self, settings: &Settings, ends: bool, sink: &mut impl SampleSink) -> u64 {
-        let clock_ms = self.clock.corrected_millis();
-        let last_ms = self.last_sample_ms.load(Ordering::Relaxed);
-        let SampleTimes { now_ms, zero_ms } = SampleTimes::new(clock_ms, last_ms);
-        let stale = settings.config.registry.stale_duration.as_millis();
-        let stale = i64::try_from(stale).unwrap_or(i64::MAX);
-        let scraped_ms = self.last_scrape_ms.load(Ordering::Relaxed);
-        let is_scraped = scraped_ms > now_ms.saturating_sub(EXEMPLAR_SCRAPE_TIMEOUT_MS);
-        let consumers = match (self.writer.is_some(), is_scraped) {
-            (true, true) => &[Consumer::RemoteWrite, Consumer::Scrape][..],
-            (true, false) => &[Consumer::RemoteWrite],
-            (false, _) => &[Consumer::Scrape],
-        };
-        let mut sink = CountingSink::new(settings.names(), sink);
-        let collected = self.registry.collect(
-            Collection {
-                now_ms,
-                zero_ms,
-                idle_since_ms: if ends {
-                    i64::MAX
-                } else {
-                    clock_ms.saturating_sub(stale)
-                },
-                consumers,
-            },
-            &mut sink,
-        );
-        if let Some(stats) = sink.finish(now_ms, stale) {
-            self.metrics.names(stats);
-        }
-        self.last_sample_ms.store(now_ms, Ordering::Relaxed);
-        collected.ended
     }
 
     /// Prepares a scrape and returns its time. Exemplars are kept for scrapers that take them.

@@ -38,9 +38,9 @@ impl LabelLimits {
 /// have any length.
 const MAX_TEXT_BYTES: usize = 64 << 10;
 
-/// The label with the generator that wrote a series, in a cluster. The tenant's
-/// `registry.instance_label_name` renames it.
-pub const INSTANCE_LABEL: &str = "spanmill_instance";
+/// The label with the generator that wrote a series, in clusters of versions without homes. It stays reserved,
+/// so that an attribute of that name has the same label in all versions.
+pub(crate) const INSTANCE_LABEL: &str = "spanmill_instance";
 
 /// Label names that attributes cannot set, because spanmill sets them: the intrinsic labels of a
 /// processor, the tenant, and the generator. Otherwise a client could forge them.

@@ -13,6 +13,7 @@ pub mod explain;
 mod exposition;
 mod generator;
 mod histogram_kind;
+mod homes;
 mod id_padding;
 mod instance;
 mod labels;
@@ -49,15 +50,16 @@ pub use activity::{
 pub use config::GeneratorConfig;
 pub use edge_transfer::{EdgeTransfer, ImportEdgesError};
 pub use generator::{Dependencies, Generator};
-pub use instance::{InstanceLabel, destinations, limits};
-pub use labels::INSTANCE_LABEL;
+pub use homes::{Call, ClusterIdentity, HomeMetrics, Homes, Observation, shard_settings};
+pub use instance::{destinations, limits};
 pub use metrics::GeneratorMetrics;
 pub use node_push_service::{NodePushDependencies, NodePushMetrics, NodePushService, RejoinCheck};
 pub use processor_estimate::{
     AddedSeries, ProcessorEstimate, ProcessorEstimateError, Trial, TrialResult,
 };
 pub use receive_rate::Rate;
-pub use sample_handover::{HandoverSummary, HandoverTarget, TAKE_SAMPLES};
+pub use sample_handover::TAKE_SAMPLES;
+pub use scrape_endpoint::NO_HOME_HEADER;
 pub use service_inspection::{InspectionReport, ReasonExample, SpanDiscards};
 pub use state_persistence::RestoredStates;
 pub use tempo_push_service::PUSH_SERVICE;

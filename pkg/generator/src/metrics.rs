@@ -383,6 +383,11 @@ impl TenantMetrics {
         self.families.post_sanitization_demand.remove(&self.tenant);
     }
 
+    /// Notes that the totals of the registry start from 0 again.
+    pub(crate) fn registry_replaced(&self) {
+        self.registry.replaced();
+    }
+
     /// Counts a collection that had nothing to do. All gauges are still correct.
     pub(crate) fn collected_nothing(&self) {
         self.registry.collected_nothing();

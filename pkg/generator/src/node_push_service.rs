@@ -43,6 +43,7 @@ use self::stall_detector::StallDetector;
 use self::trace_ownership::{Ownership, OwnershipCheck};
 use crate::Generator;
 use crate::generator::ApplyError;
+use crate::homes::shard_settings;
 use crate::push_deduplication::EarlierPush;
 
 /// Returns whether this node has been back in the ring since a moment, that is, whether other nodes
@@ -282,8 +283,8 @@ impl NodePushService {
         if !metadata.expected_incarnation.is_none_or(is_ours) {
             return Some(NotApplied::Restarted);
         }
-        let ring_size = dependencies.generator.config_of(&push.tenant).ring_size;
-        match ownership.check(metadata.placement, push, ring_size, now) {
+        let config = dependencies.generator.config_of(&push.tenant);
+        match ownership.check(metadata.placement, push, shard_settings(&config), now) {
             Ownership::Agreed => None,
             Ownership::Disputed => {
                 dependencies.metrics.not_owned();

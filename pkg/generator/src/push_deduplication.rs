@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hashbrown::HashTable;
-use model::PushOutcome;
+use model::{ClusterSeed, PushOutcome};
 use parking_lot::Mutex;
 use registry::KeyHasher;
 
 use self::applied_pushes::Queue;
 
 mod applied_pushes;
+mod transfer;
 
 /// How long after a push its bytes are recognized, in seconds. OpenTelemetry SDKs and the Collector
 /// give up or send a new request well before.
@@ -40,6 +41,8 @@ const FORGET_BATCH: usize = 1 << 10;
 pub(crate) struct PushDeduplicator {
     capacity: SharedCapacity,
     hasher: KeyHasher,
+    /// Replaces `hasher` in a cluster, where hashes move to other generators.
+    seed: Option<ClusterSeed>,
     known: Mutex<KnownPushes>,
 }
 
@@ -104,8 +107,15 @@ impl PushDeduplicator {
         Self {
             capacity,
             hasher: KeyHasher::new(),
+            seed: None,
             known: Mutex::default(),
         }
+    }
+
+    /// Hashes pushes as all generators with this seed do; with `None`, as only this process does.
+    pub(crate) fn with_seed(mut self, seed: Option<ClusterSeed>) -> Self {
+        self.seed = seed;
+        self
     }
 
     /// Checks whether a push was applied before. An empty push is always new.
@@ -135,7 +145,10 @@ impl PushDeduplicator {
     }
 
     fn key(&self, request: &[u8]) -> PushKey {
-        PushKey::new(self.hasher.key(request).to_bytes())
+        PushKey::new(match self.seed {
+            Some(seed) => seed.hash_push(request).to_ne_bytes(),
+            None => self.hasher.key(request).to_bytes(),
+        })
     }
 
     /// Forgets pushes that are too old, and frees memory.

@@ -1,12 +1,9 @@
-//! Imports undelivered samples from a generator that is removed from the cluster
-//! (`spanmill.v1.Generator/TakeSamples`).
+//! Imports undelivered samples from a generator without homes that is removed from the cluster during an
+//! upgrade (`spanmill.v1.Generator/TakeSamples`).
 //!
 //! Each call carries one chunk. The response is sent when the chunk is on disk, or when it is
 //! rejected as a whole. A successful response has no fields. The status code of a rejection tells
 //! the sender whether to try another generator.
-
-mod export;
-mod import_client;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +19,6 @@ use telemetry::{LogThrottle, error_chain};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tonic::Status;
-
-pub use self::export::HandoverSummary;
-pub use self::import_client::HandoverTarget;
 
 use crate::Generator;
 use crate::instance::destinations;

@@ -19,18 +19,24 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use lifecycle::TaskGroup;
 use model::TenantId;
 use overrides::HistogramMode;
+use registry::Registry;
 use serde::Deserialize;
 use serde_json::json;
 use server::gzip::{GZIP, Gzip};
 use server::{MemoryBudget, PeerAddress, Tenancy};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 use self::known_scrapers::Scrapers;
-use crate::Generator;
 use crate::exposition::{Exposition, Format, Negotiated, Protobuf, ScrapeLabels, Text};
 use crate::instance::Instance;
+use crate::{Generator, Homes};
+
+/// The header of an empty response from a generator that is not the tenant's home. Its value is `moving` if
+/// the generator has counts of the tenant, and `unknown` otherwise.
+pub const NO_HOME_HEADER: &str = "spanmill-no-home";
 
 /// The number of bytes to send at a time.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -39,6 +45,11 @@ const CHUNK_BYTES: usize = 64 * 1024;
 const MAX_BUFFERED_CHUNKS: usize = 4;
 /// The maximum number of concurrent scrapes, shared fairly between tenants. Each one has a thread.
 const MAX_CONCURRENT_SCRAPES: u64 = 64;
+/// In a cluster, a scrape holds a copy of the series. It counts once more for each this many, up to a maximum.
+const SERIES_PER_SCRAPE: u64 = 50_000;
+const MAX_SCRAPE_WEIGHT: u64 = 16;
+/// How long a scrape in a cluster waits until the next generator has a copy of the series.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum duration of a scrape.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -114,7 +125,8 @@ async fn metrics(
         let content_type = content_type.unwrap_or(HeaderValue::from_static("text/plain"));
         [(CONTENT_TYPE, content_type), (VARY, varies)]
     };
-    let Some(instance) = scrape.generator.instance(&tenant) else {
+    let homes = scrape.generator.homes();
+    let Some(instance) = scrape.generator.instance(&tenant).filter(|it| it.is_home()) else {
         // A tenant without spans gets an empty response instead of an error, so that its target is
         // healthy.
         if let Some(scraper) = scraper {
@@ -123,16 +135,43 @@ async fn metrics(
         let negotiated = Negotiated::of(accept, false);
         let mut nothing = Text::new(negotiated.format, ScrapeLabels::default());
         nothing.end();
-        return (content_type(negotiated), nothing.take()).into_response();
+        let no_home = homes.map(|homes| match homes.has_counts(&tenant) {
+            true => [(NO_HOME_HEADER, "moving")],
+            false => [(NO_HOME_HEADER, "unknown")],
+        });
+        return (content_type(negotiated), no_home, nothing.take()).into_response();
     };
-    let Ok(place) = scrape.concurrent_scrapes.reserve(&tenant, 1) else {
+    let weight = match homes {
+        Some(_) => {
+            MAX_SCRAPE_WEIGHT.min(1 + instance.registry().active().series / SERIES_PER_SCRAPE)
+        }
+        None => 1,
+    };
+    let Ok(place) = scrape.concurrent_scrapes.reserve(&tenant, weight) else {
         let message = "too many concurrent scrapes, try again later\n";
         return (StatusCode::SERVICE_UNAVAILABLE, message).into_response();
     };
     let histograms = instance.config().registry.generate_native_histograms;
     let negotiated = Negotiated::of(accept, histograms != HistogramMode::Classic);
     let content_type = content_type(negotiated);
+    let takes_exemplars = negotiated.format != Format::Prometheus;
+    let (of, id) = (Arc::clone(&instance), tenant.clone());
+    // The thread keeps the place, because it continues if the scraper disconnects.
+    let read = spawn_blocking(move || Some((series(&of, &id, homes, takes_exemplars)?, place)));
+    let Ok(Some(((registry, scraped_ms), place))) = read.await else {
+        return (
+            StatusCode::SERVICE_UNAVAILABLE,
+            [(NO_HOME_HEADER, "moving")],
+        )
+            .into_response();
+    };
     let last_ms = scraper.map(|scraper| scrapers.record_scrape(scraper, &tenant, now_ms));
+    let times = registry::Scrape {
+        now_ms: scraped_ms,
+        takes_exemplars,
+        // The scraper may have seen older series at the previous home.
+        last_ms: last_ms.map(|last_ms| last_ms.max(instance.home_since_ms() - 1)),
+    };
     let (chunks, mut receiver) = mpsc::channel(MAX_BUFFERED_CHUNKS);
     let gzip = server::gzip::is_accepted(&headers).then(Gzip::new);
     let encoding = gzip.is_some().then_some([(CONTENT_ENCODING, GZIP)]);
@@ -151,14 +190,14 @@ async fn metrics(
             until,
         };
         match negotiated.format {
-            Format::Protobuf => write(&instance, last_ms, Protobuf::new(scrape_labels), chunks),
+            Format::Protobuf => write(&registry, times, Protobuf::new(scrape_labels), chunks),
             format => {
                 let text = Text::new(format, scrape_labels);
                 let text = match parameters.created {
                     true => text.with_created_lines(),
                     false => text,
                 };
-                write(&instance, last_ms, text, chunks);
+                write(&registry, times, text, chunks);
             }
         }
     });
@@ -211,21 +250,35 @@ impl Scrape {
     }
 }
 
-/// Writes all series of a tenant in chunks, until the scraper disconnects. Series that started
-/// after `last_ms` are reported as 0.
+/// Returns the series for a scrape, and its time; `None` if this generator is no longer the tenant's home. Blocks.
+///
+/// In a cluster, these are series that the next generator has confirmed. After a crash it continues from those,
+/// and a scraper that had seen higher values would take that for a reset.
+fn series(
+    instance: &Instance,
+    tenant: &TenantId,
+    homes: Option<Homes>,
+    takes_exemplars: bool,
+) -> Option<(Arc<Registry>, i64)> {
+    let now_ms = instance.begin_scrape(takes_exemplars);
+    let Some(homes) = homes else {
+        return Some((instance.registry(), now_ms));
+    };
+    if takes_exemplars {
+        instance.registry().mark_exemplars_as_scraped(now_ms);
+    }
+    let confirmed = homes.confirmed_series(tenant, std::time::Instant::now());
+    let snapshot = confirmed.recv_timeout(CONFIRMATION_TIMEOUT).ok()?;
+    Some((instance.registry_of(&snapshot).ok()?, now_ms))
+}
+
+/// Writes all series of a tenant in chunks, until the scraper disconnects.
 fn write(
-    instance: &Arc<Instance>,
-    last_ms: Option<i64>,
+    registry: &Registry,
+    scrape: registry::Scrape,
     mut exposition: impl Exposition,
     mut chunks: Chunks,
 ) {
-    let takes_exemplars = exposition.has_exemplars();
-    let scrape = registry::Scrape {
-        now_ms: instance.begin_scrape(takes_exemplars),
-        takes_exemplars,
-        last_ms,
-    };
-    let registry = instance.registry();
     for family in registry.families(scrape.now_ms) {
         exposition.family(&family);
         let mut is_open = true;

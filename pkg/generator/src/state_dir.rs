@@ -1,5 +1,5 @@
-//! The directory for the state that a planned stop saves: `<tenant's directory>/registry` and
-//! `<tenant's directory>/edges` for each tenant.
+//! The directory for the state that a planned stop saves: a directory with some [`StateFile`]s
+//! for each tenant.
 //!
 //! A file is written completely or not at all. It has to be gone before its tenant gets the first
 //! push after a start, because a later crash must not bring an old state back. To achieve this
@@ -19,15 +19,18 @@ pub(crate) enum StateFile {
     Registry,
     /// The spans that wait for their counterpart in the service graph.
     Edges,
+    /// In a cluster, instead of the series: what no other generator has taken.
+    Home,
 }
 
 impl StateFile {
-    const ALL: [Self; 2] = [Self::Registry, Self::Edges];
+    const ALL: [Self; 3] = [Self::Registry, Self::Edges, Self::Home];
 
     fn name(self) -> &'static str {
         match self {
             Self::Registry => "registry",
             Self::Edges => "edges",
+            Self::Home => "home",
         }
     }
 

@@ -18,7 +18,7 @@ use crate::state_dir::{LoadError, SaveError, StateDir, StateFile, TenantDir};
 /// The number of tenants that are saved, or whose states are deleted, at the same time. Most of the
 /// time is spent waiting for the disk, and concurrent writes are flushed together: saving 2,000
 /// tenants takes 1.8 s with eight at a time and 1.0 s with 64.
-const CONCURRENT_SAVES: usize = 64;
+pub(crate) const CONCURRENT_SAVES: usize = 64;
 
 /// The number of tenants that are restored at the same time. Restoring needs CPU time and memory.
 const CONCURRENT_RESTORES: usize = 4;
@@ -82,6 +82,9 @@ impl Generator {
         let Some(state_dir) = &read.state_dir else {
             return read;
         };
+        if let Some(homes) = self.homes() {
+            homes.restore_awaited_generators(state_dir);
+        }
         let directories = match state_dir.tenants() {
             Ok(directories) => directories,
             Err(error) => {
@@ -126,7 +129,7 @@ impl Generator {
 
     fn restore_tenant(&self, directory: &TenantDir) -> Result<Option<SnapshotStats>, LoadError> {
         let Some(file) = directory.open(StateFile::Registry)? else {
-            return Ok(None);
+            return self.restore_home(directory);
         };
         let damaged = |error| directory.cannot_restore(StateFile::Registry, error);
         let snapshot = Snapshot::open(file).map_err(damaged)?;
@@ -147,12 +150,30 @@ impl Generator {
             // the state.
             return Ok(None);
         };
-        if let Err(error) = restore_edges(directory, &instance) {
+        self.restore_edges(directory, &header.tenant, &instance);
+        Ok(Some(stats))
+    }
+
+    /// Restores what a generator of a cluster has saved. Its series are read when it becomes the home again.
+    fn restore_home(&self, directory: &TenantDir) -> Result<Option<SnapshotStats>, LoadError> {
+        let Some(homes) = self.homes() else {
+            return Ok(None);
+        };
+        let Some(tenant) = homes.restore(directory)? else {
+            return Ok(None);
+        };
+        let restored = self.with_instance(&tenant, |instance| {
+            self.restore_edges(directory, &tenant, instance)
+        });
+        Ok(restored.ok().map(|()| SnapshotStats::default()))
+    }
+
+    fn restore_edges(&self, directory: &TenantDir, tenant: &TenantId, instance: &Instance) {
+        if let Err(error) = restore_edges(directory, instance) {
             self.metrics().restore_failed();
-            let (tenant, error) = (&header.tenant, error_chain(&error));
+            let error = error_chain(&error);
             tracing::warn!(%tenant, %error, "cannot restore spans that wait for their counterpart, they will be missing in the service graph");
         }
-        Ok(Some(stats))
     }
 
     /// Saves the series of every tenant, except those that ended at the last collection.
@@ -205,13 +226,20 @@ fn save_tenant(
         let stats = instance.save(out)?;
         Ok((stats.entities > 0 || instance.has_edges()).then_some(stats))
     })?;
-    if saved.is_some() && instance.has_edges() {
+    if saved.is_some() {
+        save_edges(directory, instance)?;
+    }
+    Ok(saved)
+}
+
+pub(crate) fn save_edges(directory: &TenantDir, instance: &Instance) -> Result<(), SaveError> {
+    if instance.has_edges() {
         directory.save(StateFile::Edges, |out| {
             let items = instance.save_edges(out)?;
             Ok((items > 0).then_some(items))
         })?;
     }
-    Ok(saved)
+    Ok(())
 }
 
 fn restore_edges(directory: &TenantDir, instance: &Instance) -> Result<(), LoadError> {
@@ -223,14 +251,14 @@ fn restore_edges(directory: &TenantDir, instance: &Instance) -> Result<(), LoadE
     }
 }
 
-fn log_not_saved(tenant: &TenantId, error: &SaveError) {
+pub(crate) fn log_not_saved(tenant: &TenantId, error: &SaveError) {
     let error = error_chain(error);
     tracing::error!(%tenant, %error, "cannot save the complete state of a tenant, the missing part restarts from 0 at the next start");
 }
 
 /// Returns how much of the time since a tenant was saved does not count as idle time, in
 /// milliseconds. That is all of it, up to the time after which idle series end.
-fn pause_ms(header: &SnapshotHeader, now_ms: i64, stale_ms: u128) -> i64 {
+pub(crate) fn pause_ms(header: &SnapshotHeader, now_ms: i64, stale_ms: u128) -> i64 {
     let stale_ms = i64::try_from(stale_ms).unwrap_or(i64::MAX);
     now_ms.saturating_sub(header.saved_ms).clamp(0, stale_ms)
 }

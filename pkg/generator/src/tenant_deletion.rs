@@ -77,6 +77,9 @@ impl TenantDeletion {
     /// [`TenantDeletionError::InUse`]. Then nothing has changed.
     pub fn end_series(&mut self, patience: Duration) -> Result<Option<u64>, TenantDeletionError> {
         let begin = Instant::now();
+        if let Some(homes) = self.generator.homes() {
+            homes.forget(&self.tenant);
+        }
         let Some(mut shared) = self.instance.take() else {
             return Ok(None);
         };

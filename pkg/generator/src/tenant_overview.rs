@@ -9,6 +9,8 @@ use crate::receive_rate::Rate;
 /// The status of one tenant.
 #[derive(Clone, Debug)]
 pub struct TenantOverview {
+    /// Whether another generator is the tenant's home. Then this one has no series of it.
+    pub is_helper: bool,
     /// Active series and label sets, their demand without limits, and totals.
     pub registry: RegistryStats,
     /// The limits in force. 0 is no limit.
@@ -70,10 +72,10 @@ impl Generator {
     }
 
     /// Returns a survey of a tenant's series, which also estimates the number of label sets without
-    /// the labels `dropped`. Returns `None` if the tenant has no instance.
+    /// the labels `dropped`. Returns `None` if this generator has no series of the tenant.
     ///
     /// Takes about 3 µs for each label set. Pushes do not wait.
     pub fn survey(&self, tenant: &TenantId, dropped: &[String]) -> Option<Survey> {
-        Some(self.instance(tenant)?.registry().survey(dropped))
+        Some(self.instance(tenant)?.series()?.survey(dropped))
     }
 }

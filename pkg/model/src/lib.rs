@@ -4,6 +4,7 @@
 //! Nothing here does I/O.
 
 pub mod clock;
+pub mod collection_time;
 pub mod labels;
 pub mod push;
 pub mod sample;
@@ -11,6 +12,7 @@ pub mod tenant;
 pub mod token;
 
 pub use clock::{Clock, ClockState};
+pub use collection_time::next_collection_ms;
 pub use labels::{LabelSet, LabelSetBuf};
 pub use push::{Push, PushError, PushOutcome, PushSpans};
 pub use sample::{

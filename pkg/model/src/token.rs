@@ -1,6 +1,6 @@
 //! Tokens: the positions of traces on the hash ring.
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
 use crate::tenant::TenantId;
 
@@ -20,6 +20,11 @@ impl ClusterSeed {
     /// Derives the seed from a text: a secret, or the cluster's label if there is none.
     pub fn from_text(text: &str) -> Self {
         Self(xxh3_64_with_seed(text.as_bytes(), 0))
+    }
+
+    /// Returns the hash by which all generators of a cluster recognize the bytes of a push.
+    pub fn hash_push(self, request: &[u8]) -> u128 {
+        xxh3_128_with_seed(request, self.0)
     }
 }
 

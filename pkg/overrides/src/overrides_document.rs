@@ -119,8 +119,12 @@ pub(crate) struct GeneratorDocument {
     /// HTTP headers of the tenant's remote-write requests. They take precedence over the headers of
     /// a destination. Default: none.
     pub(crate) remote_write_headers: RemoteWriteHeaders,
-    /// Number of generators in a cluster that handle the tenant's spans; 0 means all. Default: 0.
-    pub(crate) ring_size: u64,
+    /// Number of generators in a cluster that handle the tenant's spans; 0 means all. Default: as few
+    /// as its load requires.
+    pub(crate) ring_size: Option<u64>,
+    /// Id of the generator that writes the tenant's series whenever it is active. Default: the
+    /// cluster chooses one.
+    pub(crate) home_generator: String,
     /// Queue in front of the generators. Has no effect, because there is none.
     #[serde(skip_serializing)]
     pub(crate) forwarder: Value,
@@ -167,8 +171,8 @@ pub struct RegistryDocument {
     pub max_label_name_length: usize,
     /// Maximum length of a label value, in bytes. Longer values are cut. Default: 2048.
     pub max_label_value_length: usize,
-    /// Name of a label with the generator's instance id; empty for no label. Tempo uses
-    /// `__metrics_gen_instance`. Default: empty.
+    /// Name of a label with the instance id of the generator that writes the series; empty for no
+    /// label. Tempo uses `__metrics_gen_instance`. Default: empty.
     pub instance_label_name: String,
 }
 
@@ -199,7 +203,8 @@ impl Default for GeneratorDocument {
             span_name_sanitization: registry.span_name_sanitization,
             remote_write: Vec::new(),
             remote_write_headers: RemoteWriteHeaders::default(),
-            ring_size: 0,
+            ring_size: None,
+            home_generator: String::new(),
             forwarder: Value::Null,
         }
     }
@@ -269,6 +274,7 @@ impl From<OverridesDocument> for TenantConfig {
             cost_attribution: document.cost_attribution,
             forwarders: document.forwarders,
             ring_size: generator.ring_size,
+            home_generator: generator.home_generator,
         }
     }
 }

@@ -62,8 +62,12 @@ pub struct TenantConfig {
     pub cost_attribution: CostAttributionConfig,
     /// Names of forwarders that also receive the tenant's spans. Default: none.
     pub forwarders: Vec<String>,
-    /// Number of generators in a cluster that handle the tenant's spans; 0 means all. Default: 0.
-    pub ring_size: u64,
+    /// Number of generators in a cluster that handle the tenant's spans; 0 means all. Default: as few
+    /// as its load requires.
+    pub ring_size: Option<u64>,
+    /// Id of the generator that writes the tenant's series whenever it is active. Default: the
+    /// cluster chooses one.
+    pub home_generator: String,
 }
 
 impl Default for TenantConfig {
@@ -82,7 +86,8 @@ impl Default for TenantConfig {
             ingestion: IngestionConfig::default(),
             cost_attribution: CostAttributionConfig::default(),
             forwarders: Vec::new(),
-            ring_size: 0,
+            ring_size: None,
+            home_generator: String::new(),
         }
     }
 }

@@ -129,6 +129,7 @@ mod tests {
                 "jaeger.api_v2.CollectorService",
                 "opentelemetry.proto.collector.trace.v1.TraceService",
                 "spanmill.v1.Generator",
+                "spanmill.v1.Homes",
                 "tempopb.Metrics",
                 "tempopb.MetricsGenerator",
                 "tempopb.StreamingQuerier"

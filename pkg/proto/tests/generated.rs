@@ -7,7 +7,7 @@ use std::path::Path;
 
 use prost_build::Config;
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     "opentelemetry/proto/collector/trace/v1/trace_service.proto",
     "jaeger/api_v2/collector.proto",
     "zipkin/zipkin.proto",
@@ -18,6 +18,7 @@ const FILES: [&str; 10] = [
     "prometheus/write/v2.proto",
     "tempopb/generator.proto",
     "spanmill/v1/generator.proto",
+    "spanmill/v1/homes.proto",
 ];
 
 #[test]
@@ -58,7 +59,12 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
         // Comments of others are neither our docs nor sound doc tests.
         .disable_comments(["."])
         // Parts of what was received, not copies.
-        .bytes([".spanmill.v1.Pushes.messages"])
+        .bytes([
+            ".spanmill.v1.Pushes.messages",
+            ".spanmill.v1.TenantState.registry",
+            ".spanmill.v1.TenantState.pushes",
+            ".spanmill.v1.Increments.registry",
+        ])
         .out_dir(out)
         .include_file("messages.rs")
         .compile_fds(compiler.file_descriptor_set())?;

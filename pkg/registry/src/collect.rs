@@ -119,7 +119,7 @@ impl Slot {
 }
 
 impl State {
-    fn free_ended(&mut self) {
+    pub(crate) fn free_ended(&mut self) {
         let mut is_value_free = false;
         for table in &mut self.tables {
             is_value_free |= table.free_ended(&mut self.admission.labels);

@@ -153,6 +153,13 @@ impl Exemplars {
         Some(entry.exemplar)
     }
 
+    /// Notes that a scrape has received all exemplars.
+    pub(crate) fn show_all(&mut self) {
+        for entry in self.blocks.iter_mut().flatten() {
+            entry.received_by |= SHOWN;
+        }
+    }
+
     fn find(&mut self, head: u32, cell: u16) -> Option<&mut Entry> {
         let mut at = head;
         while let Some(entry) = self.get(at) {

@@ -20,13 +20,13 @@ const FILLED_GAP: i32 = 2;
 
 /// The counts of a native histogram, except for the cells of its row.
 #[derive(Clone, Debug, PartialEq)]
-pub struct NativeDelta {
+pub(crate) struct NativeDelta {
     /// The index among the native histograms of the schema.
-    pub place: u8,
+    pub(crate) place: u8,
     /// The resolution of the buckets, from -4 to 8.
-    pub schema: i8,
+    pub(crate) schema: i8,
     /// The buckets with their weights. Each bucket occurs once.
-    pub buckets: Vec<(i32, f64)>,
+    pub(crate) buckets: Vec<(i32, f64)>,
 }
 
 /// A native histogram of a slot.

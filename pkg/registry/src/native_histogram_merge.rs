@@ -57,8 +57,13 @@ impl Table {
         if new_cells.iter().all(|cell| *cell == 0.0) {
             return;
         }
+        let mut settings = native.buckets;
+        if self.holds_increments {
+            // A restart would discard counts that the home does not have yet.
+            settings.min_reset_ms = 0;
+        }
         let addition = Addition {
-            settings: native.buckets,
+            settings,
             schema,
             buckets,
             started_ms: self.slot(number).map_or(now_ms, |slot| slot.started_ms),

@@ -59,6 +59,14 @@ impl Registry {
         families
     }
 
+    /// Notes that a scraper gets the current exemplars from a snapshot, so that collections release them.
+    pub fn mark_exemplars_as_scraped(&self, now_ms: i64) {
+        self.merge_lanes(now_ms);
+        for table in &mut self.state.lock().tables {
+            table.exemplars.show_all();
+        }
+    }
+
     /// Writes the series of one metric to `sink` with their current values, and with exemplars if
     /// requested. After every few slots, `should_continue` decides whether to continue.
     pub fn walk<S: SampleSink>(

@@ -76,6 +76,8 @@ pub(crate) struct Table {
     pub(crate) retirement: Retirement,
     /// Whether its series count against the limits.
     pub(crate) is_counted: bool,
+    /// Whether it belongs to a registry of increments.
+    pub(crate) holds_increments: bool,
     /// Whether it has gauges, which a merge has to set instead of adding to them.
     has_gauges: bool,
     index: HashTable<u32>,
@@ -104,6 +106,7 @@ impl Table {
             successor: None,
             retirement: Retirement::InUse,
             is_counted: true,
+            holds_increments: false,
             has_gauges,
             index: HashTable::new(),
             slots: Vec::new(),
@@ -473,6 +476,7 @@ impl Table {
             successor: self.successor,
             retirement: self.retirement,
             is_counted: self.is_counted,
+            holds_increments: self.holds_increments,
             ..Self::new(Arc::clone(&self.schema))
         };
     }

@@ -9,6 +9,7 @@ mod schema_encoding;
 mod slot_encoding;
 
 use std::io::{self, BufRead, Write};
+use std::ops::Range;
 use std::sync::Arc;
 
 use model::TenantId;
@@ -108,6 +109,17 @@ impl Registry {
     /// I/O errors of `out`. Then the output is not a valid snapshot.
     pub fn save(&self, header: &SnapshotHeader, out: impl Write) -> io::Result<SnapshotStats> {
         self.merge_lanes(header.saved_ms);
+        self.write_snapshot(header, out, |_, _, _| {})
+    }
+
+    /// Writes a snapshot of the merged values. `written` gets each range of slots of a table right after it was
+    /// written, under the same lock.
+    pub(crate) fn write_snapshot(
+        &self,
+        header: &SnapshotHeader,
+        out: impl Write,
+        mut written: impl FnMut(&mut State, usize, Range<u32>),
+    ) -> io::Result<SnapshotStats> {
         let mut writer = BlockWriter::new(out)?;
         put_bytes(&mut writer.records, header.tenant.as_str().as_bytes());
         put_signed(&mut writer.records, header.saved_ms);
@@ -124,18 +136,24 @@ impl Registry {
             let mut is_begun = false;
             let slots = self.state.lock().tables.get(index).map_or(0, Table::len);
             for first in (0..slots).step_by(STEP_SLOTS as usize) {
-                let state = self.state.lock();
+                let step = first..slots.min(first + STEP_SLOTS);
+                let mut state = self.state.lock();
+                // A push that was in progress when the table was replaced may have added to it. Its
+                // successor is written later.
+                for number in step.clone() {
+                    state.move_slot(index, number, header.saved_ms);
+                }
                 if let Some(table) = state.tables.get(index) {
-                    let step = first..slots.min(first + STEP_SLOTS);
                     put_slots(
                         &mut writer.records,
                         table,
-                        step,
+                        step.clone(),
                         times,
                         &mut is_begun,
                         &mut stats,
                     );
                 }
+                written(&mut state, index, step);
                 drop(state);
                 writer.write_if_full()?;
             }
@@ -193,7 +211,7 @@ impl Registry {
 fn put_slots(
     records: &mut Vec<u8>,
     table: &Table,
-    slots: std::ops::Range<u32>,
+    slots: Range<u32>,
     times: Times,
     is_begun: &mut bool,
     stats: &mut SnapshotStats,

@@ -60,7 +60,7 @@ impl Registry {
         self.merge_lanes(now_ms);
         let schema = Arc::new(schema);
         let mut state = self.state.lock();
-        state.tables.push(Table::new(Arc::clone(&schema)));
+        state.tables.push(self.new_table(&schema));
         let next = TableId {
             index: state.tables.len() - 1,
             schema,

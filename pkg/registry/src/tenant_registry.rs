@@ -41,7 +41,9 @@ impl TableId {
 pub struct Registry {
     pub(crate) lanes: LanePool,
     pub(crate) state: Mutex<State>,
-    sequence: AtomicU64,
+    pub(crate) sequence: AtomicU64,
+    /// Whether it counts for another registry, which owns the series.
+    pub(crate) holds_increments: bool,
 }
 
 /// The state that merges, collections and scrapes share. One of them uses it at a time.
@@ -82,6 +84,7 @@ impl Registry {
             lanes: LanePool::new(max_lanes),
             state: Mutex::default(),
             sequence: AtomicU64::new(1),
+            holds_increments: false,
         };
         registry.set_limits(limits);
         registry
@@ -91,7 +94,7 @@ impl Registry {
     pub fn add_table(&self, schema: Schema) -> TableId {
         let schema = Arc::new(schema);
         let mut state = self.state.lock();
-        state.tables.push(Table::new(Arc::clone(&schema)));
+        state.tables.push(self.new_table(&schema));
         TableId {
             index: state.tables.len() - 1,
             schema,
@@ -260,6 +263,12 @@ impl Registry {
             self.state.lock().merge_lane(lane, now_ms);
         }
         applied
+    }
+
+    pub(crate) fn new_table(&self, schema: &Arc<Schema>) -> Table {
+        let mut table = Table::new(Arc::clone(schema));
+        table.holds_increments = self.holds_increments;
+        table
     }
 
     /// Merges all lanes.

@@ -162,6 +162,17 @@ fn push(registry: &Registry, table: &TableId, now_ms: i64, spans: &[(&str, f64, 
     });
 }
 
+#[test]
+fn histogram_of_a_helper_never_restarts() {
+    let helper = Registry::for_increments(Limits::default(), 1);
+    let table = helper.add_table(native(doubling(1, 10)));
+    // Each push merges the lane. The later ones need more buckets, long after the least time between restarts.
+    for (now_ms, value) in [(100, 1.0), (2_000, 1.0), (4_000, 64.0), (6_000, 4096.0)] {
+        push(&helper, &table, now_ms, &[("a", value, 1.0)]);
+    }
+    assert_eq!(last(&collect(&helper, 7_000), "latency a").count, 4.0);
+}
+
 fn collect(registry: &Registry, now_ms: i64) -> Written {
     let mut written = Written::default();
     registry.collect(
@@ -384,10 +395,9 @@ proptest! {
             let counts = want.entry(name).or_default();
             *counts.entry(*exponent as i32).or_default() += f64::from(*weight);
         }
-        let (merged, merged_table) = registry(native(buckets));
-        for (part, table) in &parts {
-            merged.add_deltas(&merged_table, &part.take_deltas(table, 100), 100);
-            prop_assert!(collect(part, 200).native.is_empty());
+        let (merged, _table) = registry(native(buckets));
+        for (part, _) in &parts {
+            merged.add_increments(part, 100);
         }
         let (one, merged) = (collect(&one, 200), collect(&merged, 200));
         prop_assert_eq!(&one.native, &merged.native);

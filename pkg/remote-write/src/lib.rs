@@ -53,8 +53,7 @@ pub use protocol::Protocol;
 pub use rejection::ValidSamples;
 pub use relabel::apply_relabel_configs;
 pub use remote_write::{
-    DestinationStatus, ExportedChunk, HandoverExport, ImportError, ImportedSamples, RemoteWrite,
-    TenantStatus,
+    DestinationStatus, ImportError, ImportedSamples, RemoteWrite, TenantStatus,
 };
 pub use spool::{Fsync, SpoolConfig};
 pub use tenant_writer::{Append, TenantDestinations, TenantWriter};

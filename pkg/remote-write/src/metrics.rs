@@ -41,7 +41,6 @@ pub struct RemoteWriteMetrics {
     bytes_sent: Family<ByEndpoint, Counter>,
     samples_retried: Family<ByEndpoint, Counter>,
     samples_dropped: Family<ByReason, Counter>,
-    samples_handed_over: Family<ByEndpoint, Counter>,
     samples_taken_over: Family<OfTenant, Counter>,
     samples_pending: Family<ByEndpoint, Gauge>,
     shards: Family<ByEndpoint, Gauge>,
@@ -127,7 +126,6 @@ impl RemoteWriteMetrics {
             bytes_sent: Family::default(),
             samples_retried: Family::default(),
             samples_dropped: Family::default(),
-            samples_handed_over: Family::default(),
             samples_taken_over: Family::default(),
             samples_pending: Family::default(),
             shards: Family::default(),
@@ -181,8 +179,8 @@ impl RemoteWriteMetrics {
         );
         registry.register(
             "samples_handed_over",
-            "Samples that were handed over to another generator, which delivers them",
-            metrics.samples_handed_over.clone(),
+            "Has no series: only versions without homes hand samples over to another generator",
+            Family::<ByEndpoint, Counter>::default(),
         );
         registry.register(
             "samples_taken_over",
@@ -337,14 +335,6 @@ impl TenantMetrics {
         }
     }
 
-    /// Counts samples that another generator delivers.
-    pub(crate) fn handed_over(&self, samples: u64) {
-        if samples > 0 {
-            let handed_over = &self.families.samples_handed_over;
-            handed_over.get_or_create(&self.labels).inc_by(samples);
-        }
-    }
-
     /// Sets the gauges of pending samples.
     pub(crate) fn pending(&self, samples: u64, age_ms: i64, lag_ms: i64) {
         self.samples_pending.set(signed(samples));
@@ -402,7 +392,6 @@ impl Drop for TenantMetrics {
         families.exemplars_sent.remove(&self.labels);
         families.bytes_sent.remove(&self.labels);
         families.samples_retried.remove(&self.labels);
-        families.samples_handed_over.remove(&self.labels);
         families.samples_pending.remove(&self.labels);
         families.shards.remove(&self.labels);
         families.spool_age.remove(&self.labels);

@@ -68,17 +68,6 @@ pub(crate) struct RecordRead {
     pub(crate) delivered_elsewhere: u64,
 }
 
-/// Readable samples that another node has taken over, to deliver them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct HandedOver {
-    /// Samples that this node would have had to read again.
-    pub(crate) reread: u64,
-    /// Samples that this node had not read yet.
-    pub(crate) new: u64,
-    /// Samples that this node had not read yet, and that were delivered before it got them.
-    pub(crate) delivered_elsewhere: u64,
-}
-
 /// Samples that will never be sent, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lost {
@@ -307,33 +296,16 @@ impl Progress {
         self.read = low.unwrap_or(self.read).min(self.read);
     }
 
-    /// Returns the position after the last sample that was ever read.
-    pub(crate) fn frontier(&self) -> u64 {
-        self.frontier
-    }
-
-    /// Records that another node delivers the pending samples up to a position, of which `found`
-    /// could be read. Returns how many samples these are, and how many of the others are lost.
-    /// Nothing may be in memory.
-    pub(crate) fn hand_over(&mut self, end: u64, found: HandedOver) -> (u64, Lost) {
-        let mut lost = Lost::default();
-        let mut given = found.reread.min(self.to_reread);
-        self.to_reread -= given;
+    /// Records that another node delivers the pending samples up to a position. Nothing may be in memory.
+    pub(crate) fn complete_to(&mut self, end: u64) {
         if end >= self.frontier {
-            let unread = end - self.frontier;
-            let new = found.new.min(unread);
-            lost.delivered_elsewhere = found.delivered_elsewhere.min(unread - new);
-            lost.damaged = unread - new - lost.delivered_elsewhere;
-            // The samples that had to be read again and were not found are damaged.
-            lost.damaged += std::mem::take(&mut self.to_reread);
-            given += new;
+            self.to_reread = 0;
             self.frontier = end;
         }
         for shard in &mut self.shards {
             shard.done = shard.done.max(end);
         }
         self.read = self.read.max(end);
-        (given, lost)
     }
 
     /// Skips the samples that have been removed from the spool, up to a position. Returns how many

@@ -13,9 +13,8 @@ use telemetry::LogThrottle;
 use tokio::time::Instant;
 
 use crate::destination::Destination;
-use crate::handover::Undelivered;
 use crate::metrics::{DropReason, TenantMetrics};
-use crate::progress::{HandedOver, Progress, RecordRead};
+use crate::progress::{Progress, RecordRead};
 use crate::queue_run::RunResult;
 use crate::request_splitting::Rejections;
 use crate::retry::Backoff;
@@ -318,24 +317,11 @@ impl Queue {
     }
 
     /// Returns which samples are undelivered, those in memory included. Nothing may be in flight.
-    pub(crate) fn undelivered(&self) -> Undelivered {
+    #[cfg(test)]
+    pub(crate) fn undelivered(&self) -> crate::handover::test_source::Undelivered {
         self.discard_batches();
         self.skip_removed();
-        Undelivered::of(self.key, &self.state.lock().progress)
-    }
-
-    /// Records that another node delivers the pending samples up to a position. Returns how many
-    /// these are.
-    pub(crate) fn hand_over(&self, end: u64, found: HandedOver) -> u64 {
-        let mut state = self.state.lock();
-        let (given, lost) = state.progress.hand_over(end, found);
-        self.write_cursor(&mut state);
-        self.metrics.handed_over(given);
-        self.metrics.dropped(DropReason::Damaged, lost.damaged);
-        let elsewhere = lost.delivered_elsewhere;
-        self.metrics
-            .dropped(DropReason::DeliveredElsewhere, elsewhere);
-        given
+        crate::handover::test_source::Undelivered::of(self.key, &self.state.lock().progress)
     }
 
     /// Removes the queue and its cursor. Returns how many samples will not be sent.

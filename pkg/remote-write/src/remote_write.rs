@@ -25,11 +25,10 @@ use crate::tenant_queues::{TenantQueues, count_unreadable};
 use crate::tenant_writer::{TenantDestinations, TenantWriter};
 
 mod deletion;
-mod export;
 mod import;
+mod permanent_stop;
 mod status;
 
-pub use self::export::{ExportedChunk, HandoverExport};
 pub use self::import::{ImportError, ImportedSamples};
 pub use self::status::{DestinationStatus, TenantStatus};
 

@@ -35,10 +35,13 @@ use parking_lot::Mutex;
 pub(crate) use self::append::{Appended, SpoolAppend};
 pub use self::config::{Fsync, SpoolConfig};
 pub(crate) use self::definitions::{DefinedLabelSet, Definitions};
+#[cfg(test)]
 pub(crate) use self::dictionary::{Dictionary, NO_METADATA};
 pub(crate) use self::import::SpoolImport;
 pub(crate) use self::recovery::{Recovered, recover_tenant};
-pub(crate) use self::sample_records::{RecordHead, RowSamples, SamplesReader, SamplesWriter};
+#[cfg(test)]
+pub(crate) use self::sample_records::{RecordHead, RowSamples};
+pub(crate) use self::sample_records::{SamplesReader, SamplesWriter};
 pub(crate) use self::tenant_spool::{Shared, TenantSpool};
 
 /// The spool of all tenants.

@@ -12,11 +12,10 @@ use model::TenantId;
 use parking_lot::{Mutex, RwLock};
 
 use crate::destination::{Destination, Destinations, destination_keys, endpoint_names};
-use crate::handover::Undelivered;
 use crate::handover::exported_position::ExportedPosition;
 use crate::handover::imported_positions::ImportedPositions;
 use crate::metrics::{DropReason, RemoteWriteMetrics, SpoolMetrics};
-use crate::progress::{HandedOver, Progress};
+use crate::progress::Progress;
 use crate::queue::Queue;
 use crate::spool::cursor::{self, Found};
 use crate::spool::{Recovered, TenantSpool};
@@ -66,7 +65,7 @@ impl TenantQueues {
                     let mut progress = Progress::resume(cursor);
                     // The process that handed samples over may have ended before it saved this
                     // cursor.
-                    progress.hand_over(handed_over, HandedOver::default());
+                    progress.complete_to(handed_over);
                     found.push((key, progress));
                 }
                 Found::Nothing => {}
@@ -197,39 +196,6 @@ impl TenantQueues {
             .min();
         let had_any = self.had_destinations.load(Ordering::Relaxed);
         position.or_else(|| had_any.then(|| self.spool.extent().end))
-    }
-
-    /// Returns the undelivered samples of each destination, also of those without a queue. Nothing
-    /// may be in flight.
-    pub(crate) fn undelivered(&self) -> Vec<Undelivered> {
-        let queues = self.queues.read();
-        let parked = self.parked.lock();
-        let of_queues = queues.iter().map(|queue| queue.undelivered());
-        let of_parked = parked
-            .iter()
-            .map(|(key, progress)| Undelivered::of(*key, progress));
-        of_queues.chain(of_parked).collect()
-    }
-
-    /// Records that another node delivers the pending samples up to a position. Returns how many
-    /// these are, summed over the destinations.
-    pub(crate) fn hand_over(&self, end: u64, found: &[(u64, HandedOver)]) -> u64 {
-        let of = |key: u64| {
-            let own = found.iter().find(|(known, _)| *known == key);
-            own.map(|(_, given)| *given).unwrap_or_default()
-        };
-        let queues = self.queues.read();
-        let given = queues
-            .iter()
-            .map(|queue| queue.hand_over(end, of(queue.key)));
-        let mut given: u64 = given.sum();
-        drop(queues);
-        for (key, progress) in self.parked.lock().iter_mut() {
-            given += progress.hand_over(end, of(*key)).0;
-            self.save_progress(*key, progress);
-        }
-        self.remove_delivered();
-        given
     }
 
     /// Saves the cursor of a destination without a queue.

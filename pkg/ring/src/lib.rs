@@ -5,6 +5,7 @@
 //! the same generator, and placement can be tested without a network.
 
 mod advertised_address;
+mod balancer;
 mod cluster_id;
 pub mod config;
 pub mod gossip;
@@ -12,6 +13,7 @@ pub mod lifecycler;
 pub mod member;
 pub mod metrics;
 pub mod node_file;
+mod node_report;
 mod peers;
 pub mod placement;
 mod placement_hash;
@@ -24,16 +26,18 @@ mod test_members;
 mod time;
 pub mod tokens;
 
+pub use balancer::{Balancer, MeasuredTenant};
 pub use cluster_id::ClusterId;
 pub use config::{GossipSettings, MemberlistConfig, RingConfig};
 pub use gossip::{DatagramSocket, MemberStatus, StoppedGenerator, own_address};
 pub use member::{Member, MemberState, Role};
 pub use metrics::RingMetrics;
 pub use node_file::{Node, NodeFileError};
+pub use node_report::{Assignment, Assignments, HomeChoice, NodeReport, TenantReport};
 pub use peers::Isolation;
 pub use placement::{MemberIndex, Placement};
 pub use placement_hash::placement_hash;
 pub use protocol_versions::{InvalidProtocolVersions, ProtocolVersions};
 pub use ring::{ForgetError, Identity, Ring, StartRingError};
 pub use ring_view::{RingView, shares};
-pub use shuffle_shard::Shard;
+pub use shuffle_shard::{Shard, ShardSettings};

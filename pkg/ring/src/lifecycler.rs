@@ -10,7 +10,7 @@ use crate::tokens::TOKENS;
 /// its first series and connections under a part of the load, and the other generators do not have
 /// to transfer all waiting edges at once.
 const STEP: u16 = TOKENS / 4;
-/// The duration of a step.
+/// The usual duration of a step.
 const STEP_TIME: Duration = Duration::from_secs(1);
 
 /// The state that this node advertises, and the number of its tokens.
@@ -21,6 +21,8 @@ pub struct Lifecycler {
     state: MemberState,
     /// The time from which tokens are added in steps.
     since: Instant,
+    /// The duration of a step; not zero.
+    step_time: Duration,
     /// The limit for the number of tokens.
     max_tokens: u16,
     /// Whether it is read-only instead of active.
@@ -38,6 +40,7 @@ impl Lifecycler {
             role,
             state: MemberState::Joining,
             since: now,
+            step_time: STEP_TIME,
             max_tokens: TOKENS,
             is_read_only: false,
             is_duplicate: false,
@@ -51,6 +54,11 @@ impl Lifecycler {
             self.state = state;
             self.since = now;
         }
+    }
+
+    /// Makes the steps longer than the usual second.
+    pub fn set_step_time(&mut self, step_time: Duration) {
+        self.step_time = step_time.max(STEP_TIME);
     }
 
     /// Limits the number of its tokens, to [`TOKENS`] at most.
@@ -97,8 +105,8 @@ impl Lifecycler {
             _ if !self.role.generates() => 0,
             MemberState::Joining => 0,
             MemberState::Active => {
-                let steps =
-                    now.saturating_duration_since(self.since).as_nanos() / STEP_TIME.as_nanos();
+                let steps = now.saturating_duration_since(self.since).as_nanos()
+                    / self.step_time.as_nanos();
                 let steps = u16::try_from(steps).unwrap_or(u16::MAX).saturating_add(1);
                 STEP.saturating_mul(steps).min(self.max_tokens)
             }

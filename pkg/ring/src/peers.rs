@@ -293,6 +293,7 @@ mod tests {
                 protocols: None,
                 cluster_id: Some(peers.cluster_id().id),
                 settings_digest: None,
+                report: "".into(),
                 is_self: true,
             }];
             for (seconds, is_final) in [(0, false), (599, false), (600, want)] {

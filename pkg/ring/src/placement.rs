@@ -11,8 +11,8 @@ use std::sync::Arc;
 use model::Token;
 
 use crate::member::Member;
-use crate::shuffle_shard::{Candidates, ShardCache};
-pub(crate) use token_table::RANGE_BITS;
+use crate::node_report::Assignments;
+use crate::shuffle_shard::Candidates;
 use token_table::TokenTable;
 
 /// The index of a member in [`Placement::members`].
@@ -26,13 +26,13 @@ pub struct Placement {
     members: Vec<Member>,
     /// Everything that depends only on the ids, zones and tokens of the members with tokens.
     owners: Arc<Owners>,
+    assignments: Arc<Assignments>,
 }
 
 #[derive(Debug, Default)]
 struct Owners {
     table: TokenTable,
     candidates: Candidates,
-    shards: ShardCache,
 }
 
 impl Placement {
@@ -54,10 +54,33 @@ impl Placement {
             Arc::new(Owners {
                 table: TokenTable::of(&members),
                 candidates: Candidates::of(&members),
-                shards: ShardCache::default(),
             })
         };
-        Self { members, owners }
+        Self {
+            members,
+            owners,
+            assignments: Arc::clone(&self.assignments),
+        }
+    }
+
+    /// Creates the placement with other sizes and homes of large tenants.
+    #[must_use]
+    pub fn with_assignments(&self, assignments: Assignments) -> Self {
+        Self {
+            assignments: Arc::new(assignments),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the sizes and homes of large tenants.
+    pub fn assignments(&self) -> &Assignments {
+        &self.assignments
+    }
+
+    /// Returns the index of the member with an id.
+    pub fn index_of(&self, id: &str) -> Option<MemberIndex> {
+        let found = self.members.binary_search_by(|member| (*member.id).cmp(id));
+        Some(MemberIndex(u16::try_from(found.ok()?).ok()?))
     }
 
     /// Returns all members, sorted by id.
@@ -91,11 +114,6 @@ impl Placement {
     /// Returns the members that a tenant's shard can consist of.
     pub(crate) fn candidates(&self) -> &Candidates {
         &self.owners.candidates
-    }
-
-    /// Returns the cached shards of tenants.
-    pub(crate) fn shard_cache(&self) -> &ShardCache {
-        &self.owners.shards
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use self::diagnostics::SettingsComparison;
+use self::reports::Reports;
 use crate::advertised_address::{self, with_grpc_address};
 use crate::config::GossipSettings;
 use crate::gossip::advertised_state::AdvertisedState;
@@ -32,6 +33,7 @@ use crate::time;
 
 mod departures;
 mod diagnostics;
+mod reports;
 
 /// The desired load of generators. The rest is for the traces of a generator that fails, and for
 /// the time until further generators have started.
@@ -84,6 +86,7 @@ pub(crate) struct Shared {
     own: Mutex<OwnState>,
     pub(crate) peers: Mutex<Peers>,
     settings: Mutex<SettingsComparison>,
+    reports: Mutex<Reports>,
     clock: Clock,
 }
 
@@ -191,6 +194,7 @@ impl Ring {
         let shared = Arc::new(Shared {
             peers: Mutex::new(peers),
             settings: Mutex::default(),
+            reports: Mutex::default(),
             clock: clock.clone(),
             gossip_address,
             metrics,
@@ -272,6 +276,11 @@ impl Ring {
         let now = time::now();
         self.0.own.lock().lifecycler.set_state(state, now);
         self.0.changed.notify_one();
+    }
+
+    /// Sets the time between the steps in which a generator gets its tokens. At first it is one second.
+    pub fn set_step_time(&self, step_time: Duration) {
+        self.0.own.lock().lifecycler.set_step_time(step_time);
     }
 
     /// Sets whether this node is read-only instead of active, as an operator requested.
@@ -391,6 +400,7 @@ impl Shared {
                 token_seed: identity.token_seed,
                 tokens,
                 version: identity.version.clone(),
+                can_be_home: true,
                 is_alive: false,
             },
             load: own.load,
@@ -398,6 +408,7 @@ impl Shared {
             protocols: Some(ProtocolVersions::OURS),
             cluster_id: Some(self.peers.lock().cluster_id().id),
             settings_digest: self.settings.lock().digest,
+            report: self.reports.lock().own(),
             has_left: false,
             is_removed: own.is_removed,
         }
@@ -426,6 +437,7 @@ impl Shared {
         self.metrics.members(&members, desired_generators(&members));
         self.metrics.protocol(common_protocol(&members));
         let list: Vec<_> = members.iter().map(|status| status.member.clone()).collect();
+        self.update_assignments(&members);
         self.members.store(Arc::new(members));
         if self.view.placement().members() != list {
             self.metrics.changed();
@@ -452,27 +464,6 @@ impl Shared {
         members
             .iter()
             .any(|status| !status.is_self && status.member.is_alive)
-    }
-
-    /// Records whether another node has the id of this one, and logs changes.
-    fn record_duplicate(&self, duplicate: Option<Duplicate>, now: Instant) {
-        let mut own = self.own.lock();
-        let is_new = own.duplicate != duplicate;
-        own.duplicate = duplicate;
-        let must_wait = duplicate.is_some_and(|duplicate| duplicate.is_earlier);
-        own.lifecycler.set_duplicate(must_wait, now);
-        drop(own);
-        match duplicate {
-            Some(duplicate) if is_new => tracing::error!(
-                id = %self.identity.id,
-                other = %duplicate.gossip_address,
-                stands_back = must_wait,
-                "another node has the same metrics_generator.ring.instance_id; the one that started later \
-                 accepts no spans"
-            ),
-            None if is_new => tracing::info!("no other node has the same instance_id any more"),
-            Some(_) | None => {}
-        }
     }
 }
 

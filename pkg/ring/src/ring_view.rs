@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::member::Member;
 use crate::placement::Placement;
-use crate::shuffle_shard::Shard;
+use crate::shuffle_shard::{Shard, ShardSettings};
 
 /// The number of tokens that are sampled to estimate the shares of members. The error is at most a
 /// fiftieth of a percent.
@@ -65,6 +65,11 @@ impl RingView {
     /// Returns the current shard of a tenant; see [`Shard::new`].
     pub fn shard(&self, tenant: &TenantId, size: usize) -> Shard {
         Shard::new(self.placement(), tenant, size)
+    }
+
+    /// Returns the current shard of a tenant with these settings; see [`Shard::of`].
+    pub fn shard_of(&self, tenant: &TenantId, settings: ShardSettings<'_>) -> Shard {
+        Shard::of(self.placement(), tenant, settings)
     }
 
     /// Waits until the placement fulfils a condition. Tasks that wait for the same change are woken
@@ -147,6 +152,7 @@ mod tests {
             token_seed,
             tokens: 512,
             version: "".into(),
+            can_be_home: true,
             is_alive: true,
         }
     }

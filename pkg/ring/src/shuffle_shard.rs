@@ -1,12 +1,10 @@
 //! Shuffle sharding: each tenant uses only some of the generators.
 //!
-//! Each tenant ranks the generators of each zone by a hash of its own. It chooses the first of each
-//! zone in turn until it has enough. If a generator joins or leaves, at most one other one leaves
-//! or joins the shard, and no token moves between two generators that stay.
+//! Each tenant has its own order of the generators. It uses the first ones, and the very first is its home. If
+//! a generator joins or leaves, at most one other one leaves or joins the shard, and no token moves between two
+//! generators that stay.
 
 mod candidates;
-mod owner_table;
-mod shard_cache;
 
 use std::sync::Arc;
 
@@ -16,21 +14,26 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::placement::{MemberIndex, Placement};
 
 pub(crate) use candidates::Candidates;
-use candidates::Chosen;
-use owner_table::OwnerTable;
-pub(crate) use shard_cache::ShardCache;
+use candidates::{Chosen, Preference};
+
+/// The settings of a tenant that decide which generators it uses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShardSettings<'a> {
+    /// The number of generators; 0 means all. `None` for as few as its load requires.
+    pub size: Option<u64>,
+    /// The id of the generator that comes first in its order. Empty if the cluster chooses.
+    pub home: &'a str,
+}
 
 /// The generators of a tenant, and which of them owns a token.
 #[derive(Clone, Debug)]
 pub struct Shard {
     placement: Arc<Placement>,
-    tenant: u64,
+    preference: Preference,
     size: usize,
     /// Members of the placement that are excluded.
     without: Vec<MemberIndex>,
     chosen: Chosen,
-    /// A table of the owners; `None` if the tenant is not active enough.
-    table: Option<Arc<OwnerTable>>,
 }
 
 impl Shard {
@@ -38,21 +41,46 @@ impl Shard {
     /// are no more. They are distributed evenly among the zones, as far as these have enough.
     ///
     /// A generator that does not have all its tokens yet is an addition to the `size` others. It
-    /// takes over their spans step by step, and counts only when it has all its tokens.
+    /// takes over their spans step by step, and counts only when it has all its tokens. Tenants with one
+    /// generator move to it as a whole, some in each step.
     pub fn new(placement: Arc<Placement>, tenant: &TenantId, size: usize) -> Self {
-        let tenant = xxh3_64(tenant.as_str().as_bytes());
-        let (chosen, table) = if placement.candidates().are_all(size) {
-            (Chosen::All, None)
-        } else {
-            placement.shard_cache().get(&placement, tenant, size)
+        Self::with_first(placement, tenant, size, None)
+    }
+
+    /// Returns the shard of a tenant by its settings. Where these say nothing, the placement's
+    /// [assignment](Placement::assignments) applies, and without one the tenant has one generator.
+    pub fn of(placement: Arc<Placement>, tenant: &TenantId, settings: ShardSettings<'_>) -> Self {
+        let assigned = placement.assignments().get(tenant.as_str());
+        let mut members = placement.members().iter();
+        let size = match settings.size {
+            Some(size) => usize::try_from(size).unwrap_or(usize::MAX),
+            // Distributors of a version without homes use all generators, and all nodes must send both sides of a
+            // call to the same one.
+            None if members.any(|member| member.is_alive && !member.can_be_home) => 0,
+            None => assigned.map_or(1, |assigned| assigned.size),
         };
+        let first = match settings.home {
+            "" => assigned.and_then(|assigned| assigned.home.as_ref()),
+            _ => None,
+        };
+        let first = placement.index_of(first.map_or(settings.home, |choice| &choice.generator));
+        Self::with_first(placement, tenant, size, first)
+    }
+
+    fn with_first(
+        placement: Arc<Placement>,
+        tenant: &TenantId,
+        size: usize,
+        first: Option<MemberIndex>,
+    ) -> Self {
+        let tenant = xxh3_64(tenant.as_str().as_bytes());
+        let preference = Preference { tenant, first };
         Self {
+            chosen: placement.candidates().choose(preference, size, &[]),
             placement,
-            tenant,
+            preference,
             size,
             without: Vec::new(),
-            chosen,
-            table,
         }
     }
 
@@ -63,8 +91,7 @@ impl Shard {
         without.extend_from_slice(excluded);
         let candidates = self.placement.candidates();
         Self {
-            chosen: candidates.choose(self.tenant, self.size, &without),
-            table: None,
+            chosen: candidates.choose(self.preference, self.size, &without),
             without,
             ..self.clone()
         }
@@ -81,15 +108,31 @@ impl Shard {
         all.filter(|index| self.chosen.has(*index))
     }
 
+    /// Returns the generator that owns all tokens, if there is one.
+    pub fn only_member(&self) -> Option<MemberIndex> {
+        let mut members = self.members();
+        members.next().filter(|_| members.next().is_none())
+    }
+
+    /// Returns all generators that can be the tenant's home, in its order. The first one should be the
+    /// home, and the second should keep a copy of its state.
+    pub fn homes(&self) -> Vec<MemberIndex> {
+        let mut order = self.placement.candidates().order(self.preference, &[]);
+        order.retain(|index| {
+            self.placement
+                .member(*index)
+                .is_some_and(|it| it.can_be_home)
+        });
+        order
+    }
+
     /// Returns the owner of a token for this tenant; `None` if no generator accepts spans.
     #[inline]
     pub fn owner(&self, token: Token) -> Option<MemberIndex> {
-        if let Some(table) = &self.table {
-            return table.owner(token);
-        }
         match &self.chosen {
             Chosen::All => self.placement.owner(token),
             Chosen::None => None,
+            Chosen::One(only) => Some(*only),
             Chosen::Some(chosen) => {
                 let mut from = self.placement.from(token);
                 from.find(|index| chosen.has(*index))

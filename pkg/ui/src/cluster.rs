@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::ring::{MemberSummary, RingResponse};
+use api::ring::{LargeTenant, MemberSummary, RingResponse};
 use maud::{Markup, html};
 
 use crate::chart::bar;
@@ -48,6 +48,7 @@ fn content(response: &RingResponse) -> Markup {
                 a href="/ring?format=json" { "JSON" }
             }
             (members(response))
+            (large_tenants(&response.large_tenants))
         }
         (commands(&response.members))
     }
@@ -106,7 +107,8 @@ fn members(response: &RingResponse) -> Markup {
                 th scope="col" { "Node" } th scope="col" { "Role" } th scope="col" { "State" }
                 th scope="col" { "Zone" }
                 th.number scope="col" title="At 100 % a node rejects spans of the tenants that use most memory" { "Load" }
-                th.number scope="col" title="Share of all traces" { "Traces" }
+                th.number scope="col" title="Tenants whose series it writes" { "Homes" }
+                th.number scope="col" title="Share of the traces of a tenant that uses all generators" { "Traces" }
                 th.number scope="col" { "Tokens" }
                 th.number scope="col" { "Heartbeat" }
                 th scope="col" { "Version" }
@@ -134,6 +136,7 @@ fn row(member: &MemberSummary, is_own: bool) -> Markup {
                 span { (percent(member.load)) }
                 (bar(member.load, if member.load >= HIGH_LOAD { "bad" } else { "" }))
             }
+            td.number data-head="Homes" { (exact(member.homes)) }
             td.number data-head="Traces" { (percent(member.share)) }
             td.number data-head="Tokens" { (exact(u64::from(member.tokens))) }
             td.number data-head="Heartbeat" {
@@ -141,6 +144,28 @@ fn row(member: &MemberSummary, is_own: bool) -> Markup {
             }
             td data-head="Version" { bdi { (member.version) } }
             td data-head="Address" title={ "Gossip: " (member.gossip_address) } { (member.address) }
+        }
+    }
+}
+
+fn large_tenants(tenants: &[LargeTenant]) -> Markup {
+    html! {
+        @if !tenants.is_empty() {
+            h2 { "Largest tenants" }
+            div.scroll { table.stacked {
+                thead { tr {
+                    th scope="col" { "Tenant" }
+                    th scope="col" title="The generator that writes its series" { "Home" }
+                    th.number scope="col" title="Generators that get its spans" { "Generators" }
+                    th.number scope="col" title="100 % are all CPUs of one generator" { "Load" }
+                } }
+                tbody { @for tenant in tenants { tr {
+                    th scope="row" { (name(&tenant.tenant)) }
+                    td data-head="Home" { (name(&tenant.home)) }
+                    td.number data-head="Generators" { (exact(tenant.generators)) }
+                    td.number data-head="Load" { (percent(tenant.load)) }
+                } } }
+            } }
         }
     }
 }
@@ -172,12 +197,12 @@ fn commands(members: &[MemberSummary]) -> Markup {
             section {
                 h3 { "Remove a generator for good" }
                 (copied("drain", "spanmillctl prepare-downscale\nkill \"$(pidof spanmill)\"\n"))
-                p.dim { "At this stop it ends its series, and hands samples that receivers do not have yet to other generators." }
+                p.dim { "Other generators continue its series. Afterwards its data directory can be deleted." }
             }
             section {
                 h3 { "Send no new spans to a generator" }
                 (copied("read-only", "spanmillctl read-only\n"))
-                p.dim { "It keeps its series and state. " code { "spanmillctl read-only --cancel" } " ends it." }
+                p.dim { "Its tenants move to other generators. " code { "spanmillctl read-only --cancel" } " ends it." }
             }
             @if !dead.is_empty() { section {
                 h3 { "Forget dead nodes" }

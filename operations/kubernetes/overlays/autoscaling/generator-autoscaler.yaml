@@ -22,6 +22,6 @@ spec:
       stabilizationWindowSeconds: 120
       policies:
         - {type: Pods, value: 2, periodSeconds: 120}
-    # Remove generators by hand: each must first hand over its undelivered samples. docs/kubernetes-scaling.md has the steps.
+    # Remove generators by hand: each must be prepared first. docs/kubernetes-scaling.md has the steps.
     scaleDown:
       selectPolicy: Disabled

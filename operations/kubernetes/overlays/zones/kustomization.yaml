@@ -1,5 +1,5 @@
 # Spreads pods evenly over zones. Pods that would make them uneven do not start. If one of three zones fails, a
-# third of the generators is gone. The generators of a tenant with ring_size are in several zones.
+# third of the generators is gone. A tenant's home and the copy of its series are in different zones.
 #
 # Pods learn their zone from a label that Kubernetes sets from version 1.35 on. Volumes need a storage class with
 # volumeBindingMode: WaitForFirstConsumer.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use axum::http::{HeaderName, HeaderValue};
 use distributor::CallError;
 use futures_util::future::join_all;
-use generator::{EdgeTransfer, Generator};
+use generator::{EdgeTransfer, Generator, shard_settings};
 use lifecycle::Shutdown;
 use model::{TenantId, TraceTokens};
 use overrides::Overrides;
@@ -155,9 +155,12 @@ impl EdgeRebalancer {
 
     /// Removes a tenant's edges that other generators own from this one.
     fn take_foreign_edges(&self, tenant: &TenantId) -> Vec<(Member, TenantEdges)> {
-        let size = self.overrides.for_tenant(tenant).ring_size;
-        let size = usize::try_from(size).unwrap_or(usize::MAX);
-        let shard = self.cluster.ring.view().shard(tenant, size);
+        let config = self.overrides.for_tenant(tenant);
+        let shard = self
+            .cluster
+            .ring
+            .view()
+            .shard_of(tenant, shard_settings(&config));
         let own = &self.cluster.ring.identity().id;
         let tokens = TraceTokens::new(self.cluster.seed, tenant);
         let other = |owner: MemberIndex| {

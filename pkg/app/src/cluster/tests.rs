@@ -352,15 +352,14 @@ async fn downscaled_generator_leaves_no_data_when_its_receiver_never_responds() 
     let at_once = ", remote_write_flush_deadline: 10ms";
     let stays = start(&data[1], &plan("b", &[&goes], at_once)).await;
     eventually("both to know each other", async || {
-        !goes.cluster.as_ref().unwrap().other_generators().is_empty()
+        goes.home_calls.as_ref().unwrap().homes.has_successor()
     })
     .await;
     let prepare = "/generator/prepare-downscale";
     let prepared = ask(goes.address(ListenerKind::Admin), "POST", prepare, "").await;
     assert_eq!(prepared, (200, "set\n".to_owned()));
     goes.stop().await;
-    let taken = "spanmill_remote_write_samples_taken_over_total";
-    assert!(stays.own_metric(taken).await > 0.0);
+    assert_eq!(stays.counts("traces_spanmetrics_calls_total").await, 10.0);
     // The identity is only removed if no data is left.
     assert!(!data[0].path().join("data/node.json").exists());
     stays.stop().await;
@@ -418,6 +417,8 @@ async fn edge_halves_for_an_unreachable_generator_are_kept_for_the_next_start() 
     .await;
     process.stop().await;
     ring.leave().await;
+    // Otherwise the next process would wait a minute for the other generator.
+    std::fs::remove_file(data.path().join("data/state/generators")).unwrap();
 
     let process = start(&data, &plan).await;
     process.takes(0..100, Side::Server).await;

@@ -10,12 +10,18 @@ use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use ring::{ForgetError, MemberStatus, Ring, shares};
+use generator::shard_settings;
+use model::TenantId;
+use overrides::Overrides;
+use ring::{ForgetError, MemberStatus, NodeReport, Ring, shares};
 use serde::Deserialize;
 
 use super::web_pages::html_page;
 use crate::request_origin::RequestOrigin;
-use crate::ring_api::{ForgetRequest, MemberSummary, RingResponse};
+use crate::ring_api::{ForgetRequest, LargeTenant, MemberSummary, RingResponse};
+
+/// The number of large tenants that are listed.
+const MAX_TENANTS: usize = 64;
 
 /// The query of the page.
 #[derive(Debug, Deserialize)]
@@ -25,13 +31,14 @@ struct RingQuery {
     format: String,
 }
 
-/// Returns the read-only routes. `/memberlist` is Tempo's name for the page.
-pub(crate) fn routes(ring: Ring) -> Router {
+/// Returns the read-only routes. `/memberlist` is Tempo's name for the page. Without `overrides` they
+/// name no tenants.
+pub(crate) fn routes(ring: Ring, overrides: Option<Overrides>) -> Router {
     Router::new()
         .route("/ring", get(page))
         .route("/memberlist", get(page))
         .route("/api/v1/cluster", get(json))
-        .with_state(ring)
+        .with_state((ring, overrides))
 }
 
 /// Returns the routes that change the ring. Only for the admin listener.
@@ -44,17 +51,17 @@ pub(crate) fn admin_routes(ring: Ring) -> Router {
         .with_state(ring)
 }
 
-async fn json(State(ring): State<Ring>) -> Json<RingResponse> {
-    Json(describe(&ring))
+async fn json(State((ring, overrides)): State<(Ring, Option<Overrides>)>) -> Json<RingResponse> {
+    Json(describe(&ring, overrides.as_ref()))
 }
 
 async fn page(
-    State(ring): State<Ring>,
+    State((ring, overrides)): State<(Ring, Option<Overrides>)>,
     Query(query): Query<RingQuery>,
     headers: HeaderMap,
 ) -> Response {
     let accepted = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
-    let response = describe(&ring);
+    let response = describe(&ring, overrides.as_ref());
     match (query.format.as_str(), accepted) {
         ("json", _) | ("", Some("application/json")) => Json(response).into_response(),
         ("", _) => html_page(ui::cluster::ring_page(&response)),
@@ -88,8 +95,8 @@ fn status(error: ForgetError) -> StatusCode {
     }
 }
 
-/// Describes the cluster as this node sees it.
-pub(crate) fn describe(ring: &Ring) -> RingResponse {
+/// Describes the cluster as this node sees it. Without `overrides` it names no tenants.
+pub(crate) fn describe(ring: &Ring, overrides: Option<&Overrides>) -> RingResponse {
     let placement = ring.view().placement();
     let shares = shares(&placement);
     let share = |id: &str| {
@@ -97,7 +104,13 @@ pub(crate) fn describe(ring: &Ring) -> RingResponse {
         let mut found = all.filter(|(member, _)| &*member.id == id);
         found.next().map_or(0.0, |(_, share)| *share)
     };
-    let members = ring.members();
+    let (members, reports) = (ring.members(), ring.reports());
+    let homes = |id: &str| {
+        reports
+            .iter()
+            .find(|(of, _)| &**of == id)
+            .map_or(0, |(_, report)| report.homes)
+    };
     RingResponse {
         id: ring.identity().id.to_string(),
         cluster_id: ring.cluster_id().map(|id| id.to_string()),
@@ -108,12 +121,40 @@ pub(crate) fn describe(ring: &Ring) -> RingResponse {
         desired_generators: ring.desired_generators(),
         members: members
             .iter()
-            .map(|status| member(status, share(&status.member.id)))
+            .map(|status| member(status, share(&status.member.id), homes(&status.member.id)))
             .collect(),
+        large_tenants: overrides
+            .map(|overrides| large_tenants(ring, overrides))
+            .unwrap_or_default(),
     }
 }
 
-fn member(status: &MemberStatus, share: f64) -> MemberSummary {
+fn large_tenants(ring: &Ring, overrides: &Overrides) -> Vec<LargeTenant> {
+    let reports = ring.reports();
+    let loads = NodeReport::tenant_loads(reports.iter().map(|(_, report)| report));
+    let tenants = loads
+        .into_iter()
+        .take(MAX_TENANTS)
+        .filter_map(|(tenant, load)| {
+            let tenant = TenantId::parse(tenant).ok()?;
+            let shard = ring
+                .view()
+                .shard_of(&tenant, shard_settings(&overrides.for_tenant(&tenant)));
+            let home = shard
+                .homes()
+                .first()
+                .and_then(|home| shard.placement().member(*home));
+            Some(LargeTenant {
+                tenant: tenant.to_string(),
+                home: home.map(|home| home.id.to_string()).unwrap_or_default(),
+                generators: shard.members().count() as u64,
+                load,
+            })
+        });
+    tenants.collect()
+}
+
+fn member(status: &MemberStatus, share: f64, homes: u64) -> MemberSummary {
     let member = &status.member;
     let role: &str = member.role.into();
     let state = match member.is_alive {
@@ -130,6 +171,7 @@ fn member(status: &MemberStatus, share: f64) -> MemberSummary {
         gossip_address: status.gossip_address.to_string(),
         tokens: member.tokens,
         share,
+        homes,
         load: status.load,
         heartbeat_age_seconds: status.heartbeat_age.as_secs_f64(),
         version: member.version.to_string(),

@@ -330,7 +330,7 @@ async fn cluster(State(ui): State<Ui>, request: Parts) -> Response {
     match &ui.ring {
         Some(ring) => html_page(ui::cluster::page(
             &viewer.frame,
-            &ring_status::describe(ring),
+            &ring_status::describe(ring, ui.tenants.as_ref().map(|_| &ui.overrides)),
         )),
         None => {
             let text = "This process works alone. docs/cluster.md says how to start several.";

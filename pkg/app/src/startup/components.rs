@@ -7,7 +7,8 @@ use distributor::{
     ClusterPusher, ClusterPusherDependencies, Distributor, Forwarders, Limits, LocalGenerator,
 };
 use generator::{
-    ActivityMemory, Dependencies, Generator, NodePushDependencies, NodePushMetrics, NodePushService,
+    ActivityMemory, ClusterIdentity, Dependencies, Generator, Homes, NodePushDependencies,
+    NodePushMetrics, NodePushService,
 };
 use model::Clock;
 use overrides::Overrides;
@@ -60,7 +61,7 @@ pub(super) fn start_generator(
         metrics.span_store,
     )
     .map_err(StartError::SpanStore)?;
-    let generator = Generator::new(Dependencies {
+    let dependencies = Dependencies {
         overrides: common.overrides.clone(),
         remote_write: Some(remote_write.clone()),
         metrics: metrics.generator,
@@ -68,7 +69,7 @@ pub(super) fn start_generator(
         max_lanes,
         deduplicate_pushes: config.deduplicate_pushes,
         instance_label: match &common.cluster {
-            Some(cluster) => cluster.instance_label(),
+            Some(cluster) => Arc::clone(&cluster.ring.identity().id),
             None => instance_id(config).into(),
         },
         state_dir: Some(storage.join(STATE_DIR)),
@@ -78,7 +79,20 @@ pub(super) fn start_generator(
             false => ActivityMemory::default(),
         },
         span_store: Some(Arc::new(span_store)),
-    });
+    };
+    let generator = match &common.cluster {
+        Some(cluster) => {
+            let identity = ClusterIdentity {
+                id: Arc::clone(&cluster.ring.identity().id),
+                incarnation: cluster.ring.identity().incarnation,
+                seed: cluster.seed,
+            };
+            Homes::new(dependencies, identity, metrics.homes)
+                .generator()
+                .clone()
+        }
+        None => Generator::new(dependencies),
+    };
     Ok(GeneratorRole {
         generator,
         remote_write,
@@ -133,6 +147,7 @@ fn cluster_pusher(
         incarnation: identity.incarnation,
         started_at: cluster.began.into(),
         deduplicate_pushes: common.config.metrics_generator.deduplicate_pushes,
+        clock: common.clock.clone(),
         metrics: metrics.distributor.clone(),
     })
 }

@@ -36,14 +36,15 @@ pub struct MetricsGeneratorClientConfig {
 #[serde(default)]
 #[schemars(rename = "MetricsGeneratorPool")]
 pub struct PoolConfig {
-    /// Interval of pings on a connection without other responses. Default: 15s.
+    /// Interval of pings on an idle connection. While pushes wait, a ping follows a second without
+    /// responses. Default: 15s.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
     pub checkinterval: Duration,
     /// Whether pings are sent. Default: true.
     pub healthcheckenabled: bool,
-    /// Time that a generator has to respond to a ping. After it, the connection is closed.
-    /// Default: 1s.
+    /// Time that a generator has to respond to a ping. After it, spans go to other generators
+    /// until it responds again. Default: 1s.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
     pub healthchecktimeout: Duration,

@@ -1,4 +1,7 @@
 //! The HTTP/2 connection to one generator, opened on first use and again after it ends.
+//!
+//! It is also a circuit breaker. A generator that is silent for two seconds is out of reach. Calls then fail at
+//! once, until a connection in the background gets a response to a ping.
 
 use std::fmt;
 use std::future::pending;
@@ -16,7 +19,7 @@ use hyper::rt::Executor as _;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use rustls::pki_types::InvalidDnsNameError;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
@@ -30,6 +33,15 @@ const INITIAL_MAX_CALLS: usize = 100;
 /// The memory limit for unread responses in bytes, as h2 accounts for small frames: enough for
 /// 250,000 responses. There are never more responses than calls.
 const UNREAD_RESPONSE_BYTES: usize = 64 << 20;
+
+/// How long calls may wait without any response before a ping checks the connection.
+const SUSPICIOUS_SILENCE: Duration = Duration::from_millis(750);
+
+/// How often a connection is checked for that.
+const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a call waits for a connection. The attempt continues until `connect_timeout`.
+const MAX_CONNECT_WAIT: Duration = Duration::from_secs(2);
 
 /// Where to connect to, and how.
 #[derive(Clone, Debug)]
@@ -65,7 +77,22 @@ type Connecting = Shared<BoxFuture<'static, Result<OpenConnection, Arc<ConnectEr
 #[derive(Clone, Debug)]
 pub(super) struct OpenConnection {
     pub(super) sender: SendRequest<GrpcMessage>,
-    last_response: Arc<Mutex<Instant>>,
+    activity: Arc<Mutex<Activity>>,
+}
+
+/// A call that waits for its response, until this is dropped.
+#[derive(Debug)]
+pub(super) struct WaitingCall<'a>(&'a OpenConnection);
+
+/// What has happened on a connection.
+#[derive(Debug)]
+struct Activity {
+    last_response: Instant,
+    /// The number of calls that wait, and since when there have been any.
+    calls: usize,
+    calls_since: Instant,
+    /// Whether it was closed because a ping got no response.
+    is_unresponsive: bool,
 }
 
 /// The connection to one generator, open or not.
@@ -76,9 +103,11 @@ pub(super) struct Connection {
 
 enum State {
     Closed,
+    /// The last attempt failed at once. The next call makes another one.
+    Failed,
     Connecting(Connecting),
     Open(OpenConnection),
-    /// The last attempt timed out. Another one runs in the background, and no caller waits for it.
+    /// The generator is out of reach. An attempt runs in the background, and no caller waits for it.
     TimedOut {
         error: Arc<ConnectError>,
         retry: Connecting,
@@ -94,7 +123,31 @@ impl OpenConnection {
 
     /// Notes that a response has arrived.
     pub(super) fn record_response(&self) {
-        *self.last_response.lock() = Instant::now();
+        self.activity.lock().last_response = Instant::now();
+    }
+
+    /// Notes that a call waits for its response.
+    pub(super) fn begin_call(&self) -> WaitingCall<'_> {
+        let mut activity = self.activity.lock();
+        if activity.calls == 0 {
+            activity.calls_since = Instant::now();
+        }
+        activity.calls += 1;
+        WaitingCall(self)
+    }
+}
+
+impl Drop for WaitingCall<'_> {
+    fn drop(&mut self) {
+        self.0.activity.lock().calls -= 1;
+    }
+}
+
+impl Activity {
+    /// Returns whether calls have waited suspiciously long, or there was no response for `interval`.
+    fn needs_ping(&self, interval: Duration) -> bool {
+        let waited = self.last_response.max(self.calls_since).elapsed();
+        self.calls > 0 && waited >= SUSPICIOUS_SILENCE || self.last_response.elapsed() >= interval
     }
 }
 
@@ -121,6 +174,11 @@ impl Connection {
         let connecting = {
             let mut state = self.state.lock();
             match &*state {
+                State::Open(connection) if connection.activity.lock().is_unresponsive => {
+                    let result = Err(Arc::new(ConnectError::TimedOut));
+                    *state = self.state_after(&result);
+                    return result;
+                }
                 State::Open(connection) if connection.is_open() => return Ok(connection.clone()),
                 State::Connecting(connecting) => connecting.clone(),
                 State::TimedOut { error, retry } => {
@@ -130,23 +188,35 @@ impl Connection {
                     *state = self.state_after(&result);
                     return result;
                 }
-                State::Open(_) | State::Closed => {
-                    let connecting = self.connect();
+                State::Open(_) | State::Closed | State::Failed => {
+                    let connecting = self.connect(false);
                     *state = State::Connecting(connecting.clone());
                     connecting
                 }
             }
         };
-        let result = connecting.clone().await;
+        let waited = timeout(MAX_CONNECT_WAIT, connecting.clone()).await;
         let mut state = self.state.lock();
         // Only the first caller to get here changes the state: it may have moved on since.
         if let State::Connecting(current) = &*state
             && current.ptr_eq(&connecting)
         {
-            *state = self.state_after(&result);
+            *state = match &waited {
+                Ok(result) => self.state_after(result),
+                Err(_) => in_background(connecting),
+            };
         }
         drop(state);
-        result
+        waited.unwrap_or_else(|_| Err(Arc::new(ConnectError::TimedOut)))
+    }
+
+    /// Returns whether the last attempt to connect has failed.
+    pub(super) fn has_failed(&self) -> bool {
+        match &*self.state.lock() {
+            State::Failed => true,
+            State::TimedOut { retry, .. } => retry.peek().is_none_or(Result::is_err),
+            State::Closed | State::Connecting(_) | State::Open(_) => false,
+        }
     }
 
     /// Makes later calls use a new connection, if this one has had no response since `start`.
@@ -156,11 +226,10 @@ impl Connection {
     /// end.
     pub(super) fn discard_if_silent(&self, connection: &OpenConnection, start: Instant) {
         let mut state = self.state.lock();
-        let is_same = |current: &OpenConnection| {
-            Arc::ptr_eq(&current.last_response, &connection.last_response)
-        };
+        let is_same =
+            |current: &OpenConnection| Arc::ptr_eq(&current.activity, &connection.activity);
         if matches!(&*state, State::Open(current) if is_same(current))
-            && *connection.last_response.lock() < start
+            && connection.activity.lock().last_response < start
         {
             *state = State::Closed;
         }
@@ -170,17 +239,9 @@ impl Connection {
         match result {
             Ok(connection) => State::Open(connection.clone()),
             Err(error) if matches!(**error, ConnectError::TimedOut) => {
-                let retry = self.connect();
-                let attempt = retry.clone();
-                TokioExecutor::new().execute(async move {
-                    let _ = attempt.await;
-                });
-                State::TimedOut {
-                    error: Arc::clone(error),
-                    retry,
-                }
+                in_background(self.connect(true))
             }
-            Err(_) => State::Closed,
+            Err(_) => State::Failed,
         }
     }
 
@@ -196,8 +257,10 @@ impl Connection {
         endpoint.connect_with_connector_lazy(connector)
     }
 
-    fn connect(&self) -> Connecting {
-        connect(self.target.clone()).boxed().shared()
+    /// Starts an attempt. The kernel accepts connections of a frozen process, so only `with_ping` proves that
+    /// the generator responds.
+    fn connect(&self, with_ping: bool) -> Connecting {
+        connect(self.target.clone(), with_ping).boxed().shared()
     }
 }
 
@@ -207,14 +270,21 @@ impl fmt::Debug for Connection {
     }
 }
 
-async fn connect(target: Target) -> Result<OpenConnection, Arc<ConnectError>> {
-    let result = timeout(target.connect_timeout, try_connect(&target)).await;
+/// Continues an attempt without callers that wait for it.
+fn in_background(retry: Connecting) -> State {
+    TokioExecutor::new().execute(retry.clone().map(drop));
+    let error = Arc::new(ConnectError::TimedOut);
+    State::TimedOut { error, retry }
+}
+
+async fn connect(target: Target, with_ping: bool) -> Result<OpenConnection, Arc<ConnectError>> {
+    let result = timeout(target.connect_timeout, try_connect(&target, with_ping)).await;
     result
         .unwrap_or(Err(ConnectError::TimedOut))
         .map_err(Arc::new)
 }
 
-async fn try_connect(target: &Target) -> Result<OpenConnection, ConnectError> {
+async fn try_connect(target: &Target, with_ping: bool) -> Result<OpenConnection, ConnectError> {
     let stream = open_stream(target).await?;
     let mut builder = Builder::new();
     builder
@@ -223,12 +293,25 @@ async fn try_connect(target: &Target) -> Result<OpenConnection, ConnectError> {
         .data_frame_budget(UNREAD_RESPONSE_BYTES);
     let handshake = builder.handshake(stream).await;
     let (sender, mut connection) = handshake.map_err(ConnectError::Http)?;
-    let last_response = Arc::new(Mutex::new(Instant::now()));
-    let unresponsive = until_unresponsive(
-        connection.ping_pong(),
-        target.ping,
-        Arc::clone(&last_response),
-    );
+    let mut pings = connection.ping_pong();
+    if with_ping
+        && target.ping.is_some()
+        && let Some(pings) = &mut pings
+    {
+        tokio::select! {
+            biased;
+            // An error also ends the connection, and then the first call opens another one.
+            _ = pings.ping(Ping::opaque()) => {}
+            _ = &mut connection => return Err(ConnectError::Tcp(io::ErrorKind::ConnectionReset.into())),
+        }
+    }
+    let activity = Arc::new(Mutex::new(Activity {
+        last_response: Instant::now(),
+        calls: 0,
+        calls_since: Instant::now(),
+        is_unresponsive: false,
+    }));
+    let unresponsive = until_unresponsive(pings, target.ping, Arc::clone(&activity));
     let address = target.address;
     // This task is in no task group, as shutdown need not wait for it: it ends with the connection
     // or its last sender, and calls in flight get an error.
@@ -244,34 +327,31 @@ async fn try_connect(target: &Target) -> Result<OpenConnection, ConnectError> {
             }
         }
     });
-    Ok(OpenConnection {
-        sender,
-        last_response,
-    })
+    Ok(OpenConnection { sender, activity })
 }
 
-/// Waits until the generator does not respond to a ping in time. Pings are sent only after an
-/// interval without any response.
+/// Waits until the generator does not respond to a ping in time. Pings are sent only after a
+/// time without any response.
 async fn until_unresponsive(
     pings: Option<PingPong>,
     settings: Option<(Duration, Duration)>,
-    last_response: Arc<Mutex<Instant>>,
+    activity: Arc<Mutex<Activity>>,
 ) {
     let (Some(mut pings), Some((interval, max_response_time))) = (pings, settings) else {
         return pending().await;
     };
     loop {
-        let due = *last_response.lock() + interval;
-        sleep_until(due).await;
-        if *last_response.lock() + interval > due {
+        sleep(interval.min(SILENCE_CHECK_INTERVAL)).await;
+        if !activity.lock().needs_ping(interval) {
             continue;
         }
         // An error of the connection is not handled here: it ends the connection by itself.
         let ping = timeout(max_response_time, pings.ping(Ping::opaque()));
         if ping.await.is_err() {
+            activity.lock().is_unresponsive = true;
             return;
         }
-        *last_response.lock() = Instant::now();
+        activity.lock().last_response = Instant::now();
     }
 }
 

@@ -105,11 +105,19 @@ impl GeneratorMetrics {
         }
     }
 
-    /// Records spans that an incarnation of the generator has applied, and its collection interval.
-    pub(super) fn record_applied(&self, incarnation: u64, spans: u64, interval: Duration) {
+    /// Records spans that an incarnation of the generator has applied.
+    pub(super) fn record_applied(&self, incarnation: u64, spans: u64, until_safe: Duration) {
         self.count_lost(
             self.uncollected
-                .record_applied(incarnation, spans, interval),
+                .record_applied(incarnation, spans, until_safe),
+        );
+    }
+
+    /// Records spans that a helper will send to an incarnation of the generator.
+    pub(super) fn record_forwarded(&self, incarnation: u64, spans: u64, until_safe: Duration) {
+        self.count_lost(
+            self.uncollected
+                .record_forwarded(incarnation, spans, until_safe),
         );
     }
 

@@ -1,7 +1,7 @@
 //! Estimates the number of spans that are lost when a generator crashes.
 //!
 //! A generator counts spans in memory and turns them into samples once per collection interval. If
-//! it crashes, the spans since its last collection are lost.
+//! it crashes, the spans since the last collection of each tenant are lost. Distributors know these times.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,6 +16,9 @@ const FAILURE_DETECTION_TIME: Duration = Duration::from_secs(10);
 /// The time allowed for a collection. A slower one makes the estimate too low.
 const COLLECTION_TIME: Duration = Duration::from_secs(1);
 
+/// The resolution of the times at which spans are collected, in milliseconds.
+const TICK_MS: u128 = 100;
+
 /// The spans that one generator has applied and may not have collected yet.
 #[derive(Debug)]
 pub(super) struct UncollectedSpans {
@@ -29,7 +32,7 @@ struct Incarnation {
     number: u64,
     /// Whether it shuts down gracefully, which collects all spans.
     is_leaving: bool,
-    /// The number of spans by the second at which they will be collected.
+    /// The number of spans by the tick at which they will be collected.
     spans: BTreeMap<u64, u64>,
 }
 
@@ -41,17 +44,39 @@ impl UncollectedSpans {
         }
     }
 
-    /// Records spans that an incarnation has applied, and its collection interval. Returns how many
+    /// Records spans that an incarnation has applied, and the time until it collects them. Returns how many
     /// spans an earlier incarnation may have lost.
-    pub(super) fn record_applied(&self, incarnation: u64, spans: u64, interval: Duration) -> u64 {
+    pub(super) fn record_applied(
+        &self,
+        incarnation: u64,
+        spans: u64,
+        until_collected: Duration,
+    ) -> u64 {
+        let lost = self.record_forwarded(incarnation, spans, until_collected);
+        let mut current = self.current.lock();
+        if current.number == incarnation {
+            // The generator is alive, so it has collected what was due.
+            current.remove_due_before(self.created_at.elapsed());
+        }
+        lost
+    }
+
+    /// Does the same for spans that another generator has applied and will send to this one.
+    pub(super) fn record_forwarded(
+        &self,
+        incarnation: u64,
+        spans: u64,
+        until_collected: Duration,
+    ) -> u64 {
         let now = self.created_at.elapsed();
         let mut current = self.current.lock();
         let lost = current.replace_if_newer(incarnation, now);
         if current.number == incarnation && !current.is_leaving {
-            // The generator is alive, so it has collected what was due.
-            current.remove_due_before(now);
-            let due = now + interval + COLLECTION_TIME;
-            *current.spans.entry(due.as_secs()).or_default() += spans;
+            current.remove_due_before(now.saturating_sub(FAILURE_DETECTION_TIME));
+            *current
+                .spans
+                .entry(tick(now + until_collected + COLLECTION_TIME))
+                .or_default() += spans;
         }
         lost
     }
@@ -97,11 +122,15 @@ impl Incarnation {
 
     fn remove_due_before(&mut self, now: Duration) {
         while let Some(due) = self.spans.first_entry()
-            && *due.key() < now.as_secs()
+            && *due.key() < tick(now)
         {
             due.remove();
         }
     }
+}
+
+fn tick(time: Duration) -> u64 {
+    (time.as_millis() / TICK_MS) as u64
 }
 
 #[cfg(test)]
@@ -124,6 +153,7 @@ mod tests {
             token_seed: 1,
             tokens: 512,
             version: "".into(),
+            can_be_home: true,
             is_alive,
         }
     }

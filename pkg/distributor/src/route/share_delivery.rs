@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::{Push, PushOutcome};
+use model::{Push, PushOutcome, next_collection_ms};
 use ring::{Member, Placement};
 use server::nodes::PushMetadata;
 use tokio::task::yield_now;
@@ -25,9 +25,15 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// applies without this node hearing of it are counted twice.
 const FINAL_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a share with an unknown outcome is retried at a live generator, over all attempts of a
-/// client. If only the path between these two nodes is broken, the ring keeps the generator as
-/// alive, perhaps for as long as clients retry.
+/// How long a share with an unknown outcome waits for a generator to which there is no connection. If only the
+/// path between these two nodes is broken, the ring keeps the generator as alive.
+const MAX_TIME_UNREACHABLE: Duration = Duration::from_millis(1_750);
+
+/// The time until a helper has sent spans to the tenant's home.
+const HELPER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a share with an unknown outcome is retried at a generator that is connected but does not
+/// confirm it, over all attempts of a client.
 const MAX_TIME_IN_DOUBT: Duration = Duration::from_secs(15);
 
 /// A share on its way to the generator that owns it.
@@ -41,8 +47,10 @@ pub(super) struct ShareDelivery<'a> {
     pub(super) placement: u64,
     pub(super) request: Bytes,
     pub(super) spans: u64,
-    /// The time until a generator has collected the samples of these spans.
+    /// The time between two collections of the tenant.
     pub(super) collection_interval: Duration,
+    /// The tenant's home, if the owner is a helper.
+    pub(super) other_home: Option<Member>,
     /// Generators that did not take these spans, by id and incarnation.
     pub(super) excluded: Vec<(Arc<str>, u64)>,
     /// When an earlier push of the same bytes sent this share to the owner, which may have applied
@@ -92,7 +100,8 @@ impl ShareDelivery<'_> {
         let mut backoff = MIN_BACKOFF;
         let mut has_new_clock = false;
         // However long ago the share was sent, the owner gets a moment to confirm it.
-        let earliest_end = Instant::now() + FINAL_RESPONSE_TIMEOUT;
+        let start = Instant::now();
+        let earliest_end = start + FINAL_RESPONSE_TIMEOUT;
         let retry_until = self
             .in_doubt_since
             .map(|since| earliest_end.max(since + MAX_TIME_IN_DOUBT));
@@ -100,12 +109,7 @@ impl ShareDelivery<'_> {
             let clock = self.dependencies.clients.clock_epoch();
             let reason = match self.attempt(retry_until, clock, is_in_doubt).await {
                 CallOutcome::Applied(outcome) => {
-                    let client = self.dependencies.clients.client(&self.owner);
-                    client.record_applied(
-                        self.owner.incarnation,
-                        self.spans,
-                        self.collection_interval,
-                    );
+                    self.record_applied();
                     return DeliveryOutcome::Applied(outcome);
                 }
                 CallOutcome::Rejected { reason } => return DeliveryOutcome::Rejected { reason },
@@ -125,7 +129,9 @@ impl ShareDelivery<'_> {
                         is_in_doubt,
                     };
                 }
-                CallOutcome::NotSent { reason } if !is_in_doubt => {
+                CallOutcome::NotSent { reason }
+                    if !is_in_doubt || start.elapsed() >= MAX_TIME_UNREACHABLE =>
+                {
                     return DeliveryOutcome::TryNextOwner {
                         reason,
                         is_in_doubt,
@@ -167,6 +173,33 @@ impl ShareDelivery<'_> {
             }
             backoff = (backoff * 2).min(MAX_BACKOFF);
         }
+    }
+
+    /// Records which generators would lose the spans by a crash, and for how long.
+    fn record_applied(&self) {
+        let (clients, now_ms) = (
+            &self.dependencies.clients,
+            self.dependencies.clock.unix_millis(),
+        );
+        let until_collection = |after: Duration| {
+            let arrives_ms = now_ms + after.as_millis() as i64;
+            let collected_ms =
+                next_collection_ms(&self.push.tenant, self.collection_interval, arrives_ms);
+            Duration::from_millis(collected_ms.abs_diff(now_ms))
+        };
+        let at_owner = match &self.other_home {
+            Some(home) => {
+                let at_home = until_collection(HELPER_INTERVAL);
+                clients
+                    .client(home)
+                    .record_forwarded(home.incarnation, self.spans, at_home);
+                HELPER_INTERVAL
+            }
+            None => until_collection(Duration::ZERO),
+        };
+        clients
+            .client(&self.owner)
+            .record_applied(self.owner.incarnation, self.spans, at_owner);
     }
 
     /// Sends the share once.

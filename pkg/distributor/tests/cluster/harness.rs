@@ -160,7 +160,7 @@ impl Node {
             clock: Clock::manual(NOW),
             max_lanes: 2,
             deduplicate_pushes,
-            instance_label: Arc::clone(&id).into(),
+            instance_label: Arc::clone(&id),
             state_dir: None,
             retire_after: Duration::ZERO,
             activity: generator::ActivityMemory::default(),
@@ -235,6 +235,7 @@ impl Node {
             token_seed: u64::from_le_bytes(self.id.repeat(3).as_bytes()[..8].try_into().unwrap()),
             tokens: 512,
             version: "".into(),
+            can_be_home: true,
             is_alive: true,
         }
     }
@@ -325,7 +326,7 @@ impl Cluster {
             &Shutdown::new(),
         );
         let tenants = Overrides::fixed(TenantConfig {
-            ring_size: options.ring_size,
+            ring_size: Some(options.ring_size),
             ..config()
         });
         let first = nodes.first().filter(|_| options.is_first_node);
@@ -343,6 +344,7 @@ impl Cluster {
             node_id: first.map_or("d-1".into(), |node| Arc::clone(&node.id)),
             incarnation: 1,
             started_at: tokio::time::Instant::now(),
+            clock: Clock::system(),
             deduplicate_pushes,
             metrics: metrics.clone(),
         });

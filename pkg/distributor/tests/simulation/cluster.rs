@@ -240,7 +240,9 @@ fn check_pairs(
         let pairs: u64 = processes
             .filter_map(|process| process.counted.pairs.get(&call))
             .sum();
-        if pairs > client.min(server) || scenario.kind == Kind::Changes && pairs == 0 {
+        // One calling span can meet several called ones, also one that is counted twice.
+        let most = if client == 0 { 0 } else { server };
+        if pairs > most || scenario.kind == Kind::Changes && pairs == 0 {
             world.violation(format!(
                 "call {call} was matched {pairs} times; its sides were counted {client} and {server} times"
             ));

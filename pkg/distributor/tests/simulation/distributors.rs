@@ -139,6 +139,7 @@ impl Node {
             node_id: Arc::clone(name),
             incarnation,
             started_at: Instant::now(),
+            clock: self.0.world.clock().clone(),
             deduplicate_pushes: true,
             metrics: metrics.clone(),
         };

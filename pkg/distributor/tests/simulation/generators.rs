@@ -14,8 +14,8 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use bytes::Bytes;
 use generator::{
-    Dependencies, Generator, GeneratorMetrics, INSTANCE_LABEL, InstanceLabel, NodePushDependencies,
-    NodePushMetrics, NodePushService,
+    Dependencies, Generator, GeneratorMetrics, NodePushDependencies, NodePushMetrics,
+    NodePushService,
 };
 use http::HeaderMap;
 use http_body::Frame;
@@ -102,6 +102,7 @@ impl Series {
 pub(crate) fn config() -> TenantConfig {
     TenantConfig {
         processors: Processors::from_iter([Processor::SpanMetricsCount, Processor::ServiceGraphs]),
+        ring_size: Some(0),
         ingestion_time_range_slack: Duration::from_secs(3_600),
         service_graphs: ServiceGraphsConfig {
             dimensions: vec![CALL.to_owned()],
@@ -242,10 +243,7 @@ impl Node {
             clock: world.clock().clone(),
             max_lanes: 1,
             deduplicate_pushes: !world.has(Bug::NeverDeduplicates),
-            instance_label: InstanceLabel {
-                default_name: INSTANCE_LABEL.into(),
-                value: Arc::clone(name),
-            },
+            instance_label: Arc::clone(name),
             state_dir: Some(self.0.state_dir.clone()),
             retire_after: Duration::ZERO,
             activity: generator::ActivityMemory::default(),
@@ -546,13 +544,6 @@ impl Node {
                 (None, None) => continue,
             };
             let (labels, value) = labels.split_once("} ").unwrap();
-            let own = format!("{INSTANCE_LABEL}=\"{}\"", self.0.name);
-            if !labels.contains(&own) {
-                self.0.world.violation(format!(
-                    "{} exports a series of another instance: {labels}",
-                    self.0.name
-                ));
-            }
             let (_, key) = labels.split_once(key).unwrap();
             let (key, _) = key.split_once('"').unwrap();
             let value: f64 = value.split(' ').next().unwrap().parse().unwrap();

@@ -14,7 +14,7 @@ use ring::{Member, MemberState, Placement, RingView, Role};
 use tokio::time::sleep;
 
 use crate::network::Network;
-use crate::world::{Bug, Tasks, World};
+use crate::world::{Tasks, World};
 
 /// The interval at which nodes update their views. They gossip every second time.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
@@ -288,6 +288,7 @@ impl Node {
             token_seed: self.token_seed,
             tokens,
             version: "".into(),
+            can_be_home: true,
             is_alive: true,
         };
         let news = NodeInfo {
@@ -342,11 +343,7 @@ impl Node {
             }
             if !news.has_left {
                 let mut member = news.member.clone();
-                let patience = match world.has(Bug::DetectsFailuresLate) {
-                    true => 10 * TIMEOUT,
-                    false => TIMEOUT,
-                };
-                let is_heard = record.rises >= MIN_HEARTBEATS && now - record.last <= patience;
+                let is_heard = record.rises >= MIN_HEARTBEATS && now - record.last <= TIMEOUT;
                 member.is_alive = *about == number || is_heard;
                 members.push(member);
             }

@@ -42,8 +42,6 @@ pub(crate) enum Bug {
     ForgetsIncompletePushes,
     /// Halves of edges stay on their generator when their traces get another owner.
     DoesNotTransferEdges,
-    /// Nodes detect that another one is dead much later.
-    DetectsFailuresLate,
 }
 
 /// The shared context. All random choices and delays of a simulation come from it.

@@ -104,6 +104,6 @@ impl<'q> Sandbox<'q> {
     pub(super) fn totals(&self) -> Totals {
         let external_labels = self.instance.external_labels();
         let now_ms = self.clock.unix_millis();
-        totals(self.instance.registry(), now_ms, &external_labels)
+        totals(&self.instance.registry(), now_ms, &external_labels)
     }
 }

@@ -94,10 +94,6 @@ impl Protobuf {
 }
 
 impl Exposition for Protobuf {
-    fn has_exemplars(&self) -> bool {
-        true
-    }
-
     fn family(&mut self, family: &Family) {
         self.flush();
         let kind = match family.kind {

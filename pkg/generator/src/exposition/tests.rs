@@ -90,8 +90,7 @@ fn written_as<E: Exposition>(
     });
     for family in registry.families(NOW_MS) {
         exposition.family(&family);
-        let has_exemplars = exposition.has_exemplars();
-        registry.walk(&family, NOW_MS, has_exemplars, &mut exposition, |_| true);
+        registry.walk(&family, NOW_MS, true, &mut exposition, |_| true);
     }
     exposition.end();
     exposition

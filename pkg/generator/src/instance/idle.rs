@@ -10,7 +10,7 @@ impl Instance {
     /// Returns whether a collection would find nothing to do: the last one left nothing, and no
     /// push has come since. Call this while holding the lock for collections.
     pub(super) fn is_idle_now(&self) -> bool {
-        self.idle_since_update.load(Ordering::Relaxed) == self.registry.updates()
+        self.idle_since_update.load(Ordering::Relaxed) == self.registry().updates()
             && self.first_push_ms.load(Ordering::Relaxed) == 0
     }
 
@@ -18,7 +18,7 @@ impl Instance {
     /// registry's update counter at the start of the collection, before which no push may have
     /// come.
     pub(super) fn mark_idle_if_settled(&self, settings: &Settings, updates: u64) {
-        let is_settled = self.registry.is_settled()
+        let is_settled = settings.registry.is_settled()
             && self.writer.as_ref().is_none_or(TenantWriter::is_delivered)
             // The estimate of span names has to age with each collection.
             && settings.names().is_none();

@@ -51,7 +51,6 @@ pub(crate) struct Inspection {
     settings: Settings,
     /// Only `service-graphs`, for the spans of other services.
     pairing: Processors,
-    registry: Registry,
     edges: EdgeStore,
     recorded: Mutex<Recorded>,
 }
@@ -81,7 +80,7 @@ impl Inspection {
             max_active_series: MAX_SERIES,
             max_cardinality_per_label: 0,
         };
-        let registry = Registry::new(limits, max_lanes);
+        let registry = Arc::new(Registry::new(limits, max_lanes));
         let mut recording = TenantConfig::clone(&config);
         // With these metrics, the updates contain the trace ids of spans that found no other side.
         recording.service_graphs.enable_unpaired_metrics = true;
@@ -98,7 +97,6 @@ impl Inspection {
             started_ms: now_ms,
             settings,
             pairing: Processors::new(&pairing),
-            registry,
             edges: EdgeStore::default(),
             recorded: Mutex::default(),
         }
@@ -219,14 +217,14 @@ impl Inspection {
         };
         if let Some(table) = &settings.span_metrics {
             let targets = settings.target_info.as_ref();
-            reading.apply_span_metrics(&self.registry, table, targets, now_ms);
+            reading.apply_span_metrics(&self.settings.registry, table, targets, now_ms);
         }
         if let Some(service_graphs) = &settings.processors.service_graphs {
             let edges = reading.match_half_edges(service_graphs, &self.edges, now_ms);
             reading.ledger.merge(&self.settle(edges, now_ms));
         }
         if let Some(table) = &settings.host_info {
-            reading.apply_host_info(&self.registry, table, now_ms);
+            reading.apply_host_info(&self.settings.registry, table, now_ms);
         }
         reading.note_processors_off();
         reading.ledger
@@ -242,7 +240,7 @@ impl Inspection {
             return ledger;
         };
         edges.forget_uncounted();
-        let registry = &self.registry;
+        let registry = &self.settings.registry;
         tables.apply(&edges, service_graphs, registry, now_ms, &mut ledger);
         if !edges.lost.is_empty() {
             let samples = &mut self.recorded.lock().samples;
@@ -271,7 +269,7 @@ impl Inspection {
     }
 
     pub(super) fn registry(&self) -> &Registry {
-        &self.registry
+        &self.settings.registry
     }
 
     /// Returns the input for an explanation of spans that arrived at a given time.

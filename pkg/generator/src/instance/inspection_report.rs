@@ -146,12 +146,12 @@ impl Instance {
         }
         let (settings, own) = (self.settings.load(), inspection.settings());
         let span_metrics = Tables {
-            tenant: (&self.registry, settings.span_metrics.as_ref()),
+            tenant: (&*settings.registry, settings.span_metrics.as_ref()),
             inspection: (inspection.registry(), own.span_metrics.as_ref()),
         };
         let service_graphs = Tables {
             tenant: (
-                &self.registry,
+                &*settings.registry,
                 settings.service_graphs.as_ref().map(|of| &of.edges),
             ),
             inspection: (

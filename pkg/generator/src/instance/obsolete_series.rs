@@ -13,12 +13,13 @@ use crate::processors::span_metrics::target_info::TargetInfo;
 impl Instance {
     /// Ends the series of label sets that the new settings cannot produce.
     pub(super) fn end_obsolete_series(&self, before: &Settings, next: &Settings, now_ms: i64) {
+        let registry = &next.registry;
         for ((_, before), (table, next)) in before.labellings().into_iter().zip(next.labellings()) {
             if let (Some(before), Some(table), Some(next)) = (before, table, next)
                 && before != next
             {
                 let added = next.added_since(&before);
-                self.registry
+                registry
                     .end_obsolete_label_sets(table, added, now_ms, |labels| next.allows(labels));
             }
         }
@@ -32,7 +33,8 @@ impl Instance {
             if let (Some(table), Some(labelling)) = (table, labelling) {
                 let can_occur = |labels: LabelSet<'_>| labelling.allows(labels);
                 let change = LabelChange::default();
-                self.registry
+                settings
+                    .registry
                     .end_obsolete_label_sets(table, change, now_ms, can_occur);
             }
         }

@@ -20,6 +20,8 @@ impl Instance {
     /// [`PushError::Malformed`], and [`PushError::Unavailable`] while a copy is being applied. Then
     /// nothing was applied.
     pub(crate) fn push(&self, push: &Push) -> Result<PushOutcome, PushError> {
+        // Includes the deduplication, so that a state has the hashes of exactly the pushes in its series.
+        let _updating = self.updating.read();
         let deduplicator = match &self.deduplicator {
             // A push that is neither counted nor stored cannot be applied twice.
             Some(deduplicator) if !push.skip_metrics || self.settings.load().stores_spans() => {

@@ -91,19 +91,6 @@ impl QueryCounters {
     pub(crate) fn is_empty(&self) -> bool {
         self.counters.is_empty()
     }
-
-    /// Adds the spans that ended after `from_ns` and until `until_ns`.
-    fn evaluate(&self, period: &Period<'_>, limits: LabelLimits, registry: &Registry) {
-        for counter in &self.counters {
-            match period.run(&counter.query) {
-                Ok(series) => counter.add(&series, limits, registry, period.now_ms),
-                Err(error) => {
-                    let (tenant, metric) = (period.tenant, &counter.name);
-                    tracing::warn!(%tenant, metric, error, "cannot evaluate a query metric; the spans of this period are missing in it");
-                }
-            }
-        }
-    }
 }
 
 impl QueryCounter {
@@ -228,9 +215,26 @@ impl Instance {
             now_ms: (now_ns / 1_000_000) as i64,
         };
         let limits = LabelLimits::new(&config.registry);
-        settings
-            .query_counters
-            .evaluate(&period, limits, self.registry());
+        for counter in &settings.query_counters.counters {
+            match period.run(&counter.query) {
+                Ok(series) => self.add_query_result(&counter.name, &series, limits, period.now_ms),
+                Err(error) => {
+                    let metric = &counter.name;
+                    tracing::warn!(%tenant, metric, error, "cannot evaluate a query metric; the spans of this period are missing in it");
+                }
+            }
+        }
+    }
+
+    /// Adds the result of a query to its counter.
+    fn add_query_result(&self, name: &str, series: &[Series], limits: LabelLimits, now_ms: i64) {
+        // The registry may have been replaced while the query ran.
+        let _updating = self.updating.read();
+        let settings = self.settings.load();
+        let mut counters = settings.query_counters.counters.iter();
+        if let Some(counter) = counters.find(|counter| counter.name == name) {
+            counter.add(series, limits, &settings.registry, now_ms);
+        }
     }
 }
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 use model::ClockState;
 use remote_write::TenantWriter;
 
-use super::{CollectionKind, Instance};
+use super::Instance;
+use super::collection::CollectionKind;
 use crate::push_deduplication::PushDeduplicator;
 
 impl Instance {
@@ -23,7 +24,7 @@ impl Instance {
         !after.is_zero()
             && u128::from(idle_ms.max(0).unsigned_abs()) >= after.as_millis()
             && self.first_push_ms.load(Ordering::Relaxed) == 0
-            && self.registry.is_empty()
+            && self.registry().is_empty()
             && !self.has_edges()
             && self
                 .deduplicator
@@ -40,12 +41,13 @@ impl Instance {
         if self.clock.state() == ClockState::Unchecked && self.is_saved_at_stop() {
             return;
         }
-        self.collect_once(CollectionKind::Last);
+        self.collect_once(CollectionKind::Last, &mut None);
     }
 
     /// Collects all series for the last time and ends each of them. Returns how many ended. Later
     /// collections do nothing.
     pub(crate) fn end_series(&self) -> u64 {
-        self.collect_once(CollectionKind::Deletion)
+        self.collect_once(CollectionKind::Deletion, &mut None)
+            .unwrap_or(0)
     }
 }

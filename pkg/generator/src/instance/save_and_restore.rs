@@ -23,13 +23,19 @@ impl Instance {
     ///
     /// I/O errors of `out`.
     pub(crate) fn save(&self, out: impl Write) -> io::Result<SnapshotStats> {
-        let header = SnapshotHeader {
+        let settings = self.settings.load();
+        settings
+            .registry
+            .save(&self.snapshot_header(settings.labelling_hash()), out)
+    }
+
+    pub(super) fn snapshot_header(&self, labelling: u64) -> SnapshotHeader {
+        SnapshotHeader {
             tenant: self.identity.tenant.clone(),
             saved_ms: self.clock.corrected_millis(),
             last_sample_ms: self.last_sample_ms(),
-            labelling: self.settings.load().labelling_hash(),
-        };
-        self.registry.save(&header, out)
+            labelling,
+        }
     }
 
     /// Returns the time of the newest sample, in milliseconds since the Unix epoch.
@@ -71,6 +77,7 @@ impl Instance {
     ///
     /// [`RestoreError`]. Then no span waits.
     pub(crate) fn restore_edges(&self, input: impl BufRead) -> Result<(), RestoreError> {
+        let _updating = self.updating.read();
         let settings = self.settings.load();
         if let (Some(service_graphs), Some(tables)) = (
             &settings.processors.service_graphs,
@@ -80,7 +87,13 @@ impl Instance {
             self.edges
                 .restore(input, service_graphs.rules(), now_ms, |edges| {
                     let mut ledger = Ledger::default();
-                    tables.apply(edges, service_graphs, &self.registry, now_ms, &mut ledger);
+                    tables.apply(
+                        edges,
+                        service_graphs,
+                        &settings.registry,
+                        now_ms,
+                        &mut ledger,
+                    );
                     self.metrics.settled(&ledger);
                 })?;
             self.note_edges();

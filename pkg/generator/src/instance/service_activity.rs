@@ -5,7 +5,7 @@ use crate::activity::{Activity, ActivityMemory, ActivityReport, MetricTables};
 
 impl Settings {
     /// Returns the tables with the metrics of services.
-    fn sources(&self) -> MetricTables<'_> {
+    pub(super) fn sources(&self) -> MetricTables<'_> {
         MetricTables {
             span_metrics: self.span_metrics.as_ref(),
             service_graphs: self.service_graphs.as_ref().map(|tables| &tables.edges),
@@ -19,7 +19,7 @@ impl Instance {
     pub(crate) fn with_activity(mut self, memory: ActivityMemory) -> Self {
         let settings = self.settings.load();
         let now_ms = self.clock.unix_millis();
-        let activity = Activity::start(memory, &self.registry, &settings.sources(), now_ms);
+        let activity = Activity::start(memory, &settings.registry, &settings.sources(), now_ms);
         drop(settings);
         self.activity = activity;
         self
@@ -33,7 +33,7 @@ impl Instance {
             false => {
                 let settings = self.settings.load();
                 let sources = settings.sources();
-                self.activity.record(&self.registry, &sources, now_ms);
+                self.activity.record(&settings.registry, &sources, now_ms);
             }
         }
     }
@@ -45,6 +45,6 @@ impl Instance {
         let sources = settings.sources();
         let now_ms = self.clock.unix_millis();
         let activity = &self.activity;
-        activity.report(&self.registry, &sources, detail, now_ms)
+        activity.report(&settings.registry, &sources, detail, now_ms)
     }
 }

@@ -16,10 +16,17 @@ use crate::processors::span_metrics::sanitization_estimate::SanitizationEstimate
 use crate::processors::span_metrics::target_info::TargetInfo;
 use crate::push_processing::ProcessedPush;
 
+/// The least limits of a helper, for a tenant that has any. They only bound its memory while no home takes
+/// its increments.
+const HELPER_SERIES: u64 = 2_000_000;
+const HELPER_LABEL_SETS: u64 = 100_000;
+
 /// The settings in force, compiled.
 #[derive(Debug)]
 pub(super) struct Settings {
     pub(super) config: Arc<TenantConfig>,
+    /// The registry that has the tables below.
+    pub(super) registry: Arc<Registry>,
     pub(super) processors: Processors,
     pub(super) span_metrics: Option<TableId>,
     pub(super) target_info: Option<TableId>,
@@ -60,7 +67,7 @@ impl Settings {
     pub(super) fn new(
         identity: &Identity,
         config: Arc<TenantConfig>,
-        registry: &Registry,
+        registry: &Arc<Registry>,
         before: Option<&Self>,
         now_ms: i64,
     ) -> Self {
@@ -114,6 +121,7 @@ impl Settings {
                 now_ms,
             ),
             external_labels: external_labels(identity, &config),
+            registry: Arc::clone(registry),
             processors,
             config,
         }
@@ -125,10 +133,10 @@ impl Settings {
     pub(super) fn apply(
         &self,
         reading: &mut ProcessedPush<'_, '_>,
-        registry: &Registry,
         edges: &EdgeStore,
         now_ms: i64,
     ) {
+        let registry = &self.registry;
         if let Some(table) = &self.span_metrics {
             let targets = self.target_info.as_ref();
             reading.apply_span_metrics(registry, table, targets, now_ms);
@@ -144,19 +152,18 @@ impl Settings {
 
 /// Returns the labels that are added to every series unless it has them already. The tenant's id is
 /// inserted last, so a configured label cannot replace it.
-fn external_labels(identity: &Identity, config: &TenantConfig) -> Vec<(String, String)> {
+pub(super) fn external_labels(identity: &Identity, config: &TenantConfig) -> Vec<(String, String)> {
     let Identity {
         tenant,
         instance_label,
     } = identity;
     let registry = &config.registry;
     let mut labels = registry.external_labels.clone();
-    let label_name = match registry.instance_label_name.as_str() {
-        "" => &*instance_label.default_name,
-        name => name,
-    };
-    if !label_name.is_empty() {
-        labels.insert(label_name.to_owned(), instance_label.value.to_string());
+    if !registry.instance_label_name.is_empty() {
+        labels.insert(
+            registry.instance_label_name.clone(),
+            instance_label.to_string(),
+        );
     }
     if !registry.inject_tenant_id_as.is_empty() {
         labels.insert(registry.inject_tenant_id_as.clone(), tenant.to_string());
@@ -186,11 +193,24 @@ pub fn limits(config: &TenantConfig) -> Limits {
     }
 }
 
+/// Returns the limits of a helper's registry. The home applies those of the tenant.
+pub(crate) fn helper_limits(config: &TenantConfig) -> Limits {
+    let limits = limits(config);
+    let wide = |limit: u64, least: u64| match limit {
+        0 => 0,
+        limit => limit.saturating_mul(2).max(least),
+    };
+    Limits {
+        max_active_series: wide(limits.max_active_series, HELPER_SERIES),
+        max_active_entities: wide(limits.max_active_entities, HELPER_LABEL_SETS),
+        max_cardinality_per_label: 0,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use model::TenantId;
 
-    use super::super::InstanceLabel;
     use super::*;
 
     #[test]
@@ -204,22 +224,12 @@ mod tests {
         config.registry.instance_label_name = "instance".to_owned();
         let identity = Identity {
             tenant: TenantId::parse("acme").unwrap(),
-            instance_label: InstanceLabel {
-                default_name: "spanmill_instance".into(),
-                value: "host-1".into(),
-            },
+            instance_label: "host-1".into(),
         };
         let want = [("instance", "host-1"), ("tenant", "acme"), ("zone", "a")];
         let want = want.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(external_labels(&identity, &config), want);
         config.registry.instance_label_name.clear();
-        let labels = external_labels(&identity, &config);
-        let named = ("spanmill_instance".to_owned(), "host-1".to_owned());
-        assert!(labels.contains(&named), "{labels:?}");
-        let alone = Identity {
-            instance_label: "host-1".into(),
-            ..identity
-        };
-        assert_eq!(external_labels(&alone, &config).len(), 2);
+        assert_eq!(external_labels(&identity, &config).len(), 2);
     }
 }

@@ -11,10 +11,12 @@ impl Instance {
     pub(crate) fn overview(&self) -> TenantOverview {
         let received = self.metrics.received();
         let collected_ms = self.collected_ms.load(Ordering::Relaxed);
+        let series = self.series();
         TenantOverview {
-            registry: self.registry.stats(),
+            is_helper: series.is_none(),
+            registry: series.as_ref().map(|it| it.stats()).unwrap_or_default(),
             limits: limits(&self.config()),
-            labels: self.registry.label_stats(),
+            labels: series.map(|it| it.label_stats()).unwrap_or_default(),
             spans: received.spans,
             bytes: received.bytes,
             rate: self.rate(),
@@ -28,7 +30,7 @@ impl Instance {
     /// Returns the numbers by which tenants are sorted.
     pub(crate) fn load(&self) -> TenantLoad {
         TenantLoad {
-            active_series: self.registry.active().series,
+            active_series: self.series().map_or(0, |it| it.active().series),
             waiting_spans: self.edges.waiting_spans(),
             spans_per_second: self.rate().spans,
             discarded: self.metrics.discarded_before_processors(),

@@ -24,7 +24,6 @@ const MAX_SERIES: u64 = 400_000;
 #[derive(Debug)]
 pub(crate) struct Shadow {
     settings: Settings,
-    registry: Registry,
     edges: EdgeStore,
 }
 
@@ -32,14 +31,13 @@ impl Shadow {
     /// Applies a push. The instance has applied it before, so it can be parsed.
     pub(super) fn apply(&self, request: &[u8], slack: TimeSlack, now_ms: i64) {
         if let Ok(mut reading) = ProcessedPush::read(request, &self.settings.processors, slack) {
-            let (registry, edges) = (&self.registry, &self.edges);
-            self.settings.apply(&mut reading, registry, edges, now_ms);
+            self.settings.apply(&mut reading, &self.edges, now_ms);
         }
     }
 
     /// Returns the estimated number of series and label sets without limits so far.
     pub(crate) fn demand(&self) -> Counts {
-        self.registry.stats().demand
+        self.settings.registry.stats().demand
     }
 
     /// Expires edges that have waited for too long, and returns a survey of the series.
@@ -51,9 +49,15 @@ impl Shadow {
         ) {
             let edges = self.edges.expire(service_graphs.rules(), now_ms);
             let mut ledger = Ledger::default();
-            tables.apply(&edges, service_graphs, &self.registry, now_ms, &mut ledger);
+            tables.apply(
+                &edges,
+                service_graphs,
+                &self.settings.registry,
+                now_ms,
+                &mut ledger,
+            );
         }
-        self.registry.survey(&[])
+        self.settings.registry.survey(&[])
     }
 
     /// Returns the number of spans that still wait for their counterpart.
@@ -101,7 +105,11 @@ impl Instance {
         if metrics.is_empty() {
             return Err(ProcessorEstimateError::On { processor });
         }
-        let label_sets = self.registry.label_sets(table);
+        let label_sets = match settings.registry.holds_increments() {
+            // The home has them, too.
+            true => 0,
+            false => settings.registry.label_sets(table),
+        };
         Ok(Some(AddedSeries {
             metrics,
             label_sets,
@@ -124,12 +132,11 @@ impl Instance {
             max_active_series: MAX_SERIES,
             max_cardinality_per_label: config.registry.max_cardinality_per_label,
         };
-        let registry = Registry::new(limits, max_lanes);
+        let registry = Arc::new(Registry::new(limits, max_lanes));
         let config = Arc::new(with_processors(&config, Processors::from([processor])));
         let now_ms = self.clock.unix_millis();
         let shadow = Arc::new(Shadow {
             settings: Settings::new(&self.identity, config, &registry, None, now_ms),
-            registry,
             edges: EdgeStore::default(),
         });
         let before = self.observe(|observers| {

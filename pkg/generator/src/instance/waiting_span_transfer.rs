@@ -57,6 +57,7 @@ impl Instance {
     pub(crate) fn import_edges(&self, bytes: &[u8]) -> Result<EdgeImport, RestoreError> {
         let now = self.clock.unix_nanos();
         let now_ms = self.clock.unix_millis();
+        let _updating = self.updating.read();
         let settings = self.settings.load();
         let (Some(service_graphs), Some(tables)) = (
             &settings.processors.service_graphs,
@@ -79,7 +80,13 @@ impl Instance {
         self.edges
             .add_received(&arrived, service_graphs.rules(), |edges| {
                 let mut ledger = Ledger::default();
-                tables.apply(edges, service_graphs, &self.registry, now_ms, &mut ledger);
+                tables.apply(
+                    edges,
+                    service_graphs,
+                    &settings.registry,
+                    now_ms,
+                    &mut ledger,
+                );
                 self.metrics.settled(&ledger);
             });
         self.note_edges();

@@ -36,8 +36,8 @@ impl Instance {
                 spans,
                 max_active_series = limits.max_active_series,
                 max_active_entities = limits.max_active_entities,
-                "tenant has reached its series limit, spans are counted in overflow series; \
-                 `spanmillctl cardinality` shows the cause"
+                "tenant has reached its series limit, spans are counted in overflow series; the limit \
+                 applies to all generators together, and `spanmillctl cardinality` shows the cause"
             );
         }
         let spans = self.metrics.spans_without_processors();

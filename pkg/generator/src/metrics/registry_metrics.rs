@@ -56,6 +56,8 @@ pub(super) struct TenantRegistryMetrics {
     tenant: ByTenant,
     gauges: [Gauge; GAUGES.len()],
     counters: [Counter; COUNTERS.len()],
+    /// The totals of the current registry that `counters` include.
+    counted: Mutex<[u64; COUNTERS.len()]>,
     spans_overflowed: Counter,
     collections: Counter,
     /// The labels that have exported metrics.
@@ -113,6 +115,7 @@ impl RegistryMetrics {
             collections: counter(&self.collections),
             families: self.clone(),
             tenant: tenant.clone(),
+            counted: Mutex::default(),
             labels: Mutex::default(),
         }
     }
@@ -127,6 +130,11 @@ impl TenantRegistryMetrics {
     /// Returns the number of spans that went to an overflow series so far.
     pub(super) fn spans_overflowed(&self) -> u64 {
         self.spans_overflowed.get()
+    }
+
+    /// Notes that the totals of the registry start from 0 again.
+    pub(super) fn replaced(&self) {
+        *self.counted.lock() = [0; COUNTERS.len()];
     }
 
     /// Counts a collection that had nothing to do.
@@ -153,13 +161,15 @@ impl TenantRegistryMetrics {
         ]) {
             gauge.set(whole(value));
         }
-        for (counter, total) in self.counters.iter().zip([
+        let mut counted = self.counted.lock();
+        for ((counter, counted), total) in self.counters.iter().zip(&mut *counted).zip([
             added.series,
             added.series.saturating_sub(active.series),
             added.entities,
             added.entities.saturating_sub(active.entities),
         ]) {
-            counter.inc_by(total.saturating_sub(counter.get()));
+            counter.inc_by(total.saturating_sub(*counted));
+            *counted = total.max(*counted);
         }
         self.labels(labels);
     }

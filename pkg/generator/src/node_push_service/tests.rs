@@ -56,6 +56,7 @@ fn member(number: u64) -> Member {
         token_seed: number,
         tokens: 16,
         version: "".into(),
+        can_be_home: true,
         is_alive: true,
     }
 }
@@ -69,6 +70,7 @@ impl Fixture {
                     Processor::SpanMetrics,
                     Processor::ServiceGraphs,
                 ]),
+                ring_size: Some(0),
                 ..TenantConfig::default()
             }),
             remote_write: None,

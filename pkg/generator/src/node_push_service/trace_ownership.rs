@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use model::{ClusterSeed, Push, TraceTokens};
 use otlp::{Request, Span};
 use parking_lot::Mutex;
-use ring::{MemberIndex, MemberState, Placement, RingView, Shard, placement_hash};
+use ring::{MemberIndex, MemberState, Placement, RingView, Shard, ShardSettings, placement_hash};
 use server::nodes::NotApplied;
 
 use super::NodePushDependencies;
@@ -75,7 +75,7 @@ impl OwnershipCheck {
         &self,
         placement_of_sender: u64,
         push: &Push,
-        ring_size: u64,
+        settings: ShardSettings<'_>,
         now: Instant,
     ) -> Ownership {
         let placement = self.ring.placement();
@@ -101,7 +101,8 @@ impl OwnershipCheck {
             return Ownership::Disputed;
         };
         let index = MemberIndex(index);
-        if self.is_near(placement, index, push, ring_size) {
+        // Nodes of different versions disagree on an automatic size, and any generator can help.
+        if settings.size.is_none() || self.is_near(placement, index, push, settings) {
             Ownership::Disputed
         } else {
             Ownership::NotOwned
@@ -128,10 +129,9 @@ impl OwnershipCheck {
         placement: Arc<Placement>,
         own: MemberIndex,
         push: &Push,
-        ring_size: u64,
+        settings: ShardSettings<'_>,
     ) -> bool {
-        let size = usize::try_from(ring_size).unwrap_or(usize::MAX);
-        let shard = Shard::new(placement, &push.tenant, size);
+        let shard = Shard::of(placement, &push.tenant, settings);
         let tokens = TraceTokens::new(self.seed, &push.tenant);
         let mut passed = Vec::with_capacity(NEAR_OWNERS);
         let is_ours = |trace_id: &[u8]| {

@@ -57,6 +57,16 @@ impl Queue {
         None
     }
 
+    /// Returns the newest pushes with their times, oldest first.
+    pub(super) fn newest(&self, most: usize) -> impl Iterator<Item = (Applied, u32)> {
+        let pushes = self.blocks.iter().flatten().skip(self.removed).copied();
+        let seconds = self.seconds.iter();
+        let times =
+            seconds.flat_map(|second| std::iter::repeat_n(second.at, second.pushes as usize));
+        let older = self.len().saturating_sub(most);
+        pushes.skip(older).zip(times.skip(older))
+    }
+
     /// Returns the response to a push.
     pub(super) fn outcome(&self, number: u32) -> Option<PushOutcome> {
         let (rejected_spans, message) = self.rejected.get(&number).cloned().unwrap_or_default();

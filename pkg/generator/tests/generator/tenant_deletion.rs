@@ -5,7 +5,7 @@ use model::{Point, TenantId};
 use tokio::task::spawn_blocking;
 
 use crate::harness::{NOW, SECOND};
-use crate::sample_handover::{MUCH, Node, PATIENCE, Receiver, TOKEN, receive, serve};
+use crate::spooling_generator::{Node, PATIENCE, Receiver, receive, serve};
 
 /// A new tenant's zero samples are at the end of the previous minute, so it returns within the
 /// minute of its deletion here.
@@ -14,7 +14,7 @@ async fn returning_tenant_sends_no_sample_from_before_its_deletion() {
     let receiver = Receiver::default();
     receiver.0.lock().0 = true;
     let url = serve(Router::new().fallback(receive).with_state(receiver.clone()));
-    let node = Node::new("g-1", &url, TOKEN, MUCH);
+    let node = Node::new(&url);
     let tenant = TenantId::parse("acme").unwrap();
     node.push("acme", "shop", 3).await;
     node.clock.set(NOW + 10 * SECOND);
@@ -28,7 +28,7 @@ async fn returning_tenant_sends_no_sample_from_before_its_deletion() {
 
     node.push("acme", "shop", 2).await;
     node.clock.set(NOW + 20 * SECOND);
-    node.generator.stop_permanently();
+    node.generator.stop();
     node.deliver().await;
     let receiver = receiver.0.lock();
     assert!(!receiver.1.is_empty());

@@ -357,7 +357,7 @@ metrics_generator:
     );
     assert!(!config.ingestion.retry_info_enabled);
     assert_eq!(config.forwarders, ["otlp"]);
-    assert_eq!(config.ring_size, 2);
+    assert_eq!(config.ring_size, Some(2));
     let registry = &config.registry;
     assert_eq!(
         (

@@ -25,9 +25,8 @@ pub struct RegistryConfig {
     pub max_label_name_length: usize,
     /// Maximum length of a label value, in bytes. Longer values are cut. Default: 2048.
     pub max_label_value_length: usize,
-    /// Name of a label with the generator's instance id. Tempo uses `__metrics_gen_instance`.
-    /// Default: none in a single process, `spanmill_instance` in a cluster, where it tells the
-    /// series of different generators apart.
+    /// Name of a label with the instance id of the generator that writes the series. Tempo uses
+    /// `__metrics_gen_instance`. Default: none.
     pub instance_label_name: String,
     /// Maximum number of active series; 0 means no limit. Default: 0.
     pub max_active_series: u64,

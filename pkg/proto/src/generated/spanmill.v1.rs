@@ -43,3 +43,147 @@ pub struct PushAnswer {
     #[prost(message, optional, tag = "4")]
     pub outcome: ::core::option::Option<PushOutcome>,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HomeRequests {
+    #[prost(string, tag = "1")]
+    pub sender: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub receiver: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub requests: ::prost::alloc::vec::Vec<HomeRequest>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HomeRequest {
+    #[prost(string, tag = "1")]
+    pub tenant: ::prost::alloc::string::String,
+    #[prost(oneof = "home_request::Kind", tags = "2, 3, 4, 5, 6, 7")]
+    pub kind: ::core::option::Option<home_request::Kind>,
+}
+/// Nested message and enum types in `HomeRequest`.
+pub mod home_request {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(bool, tag = "2")]
+        Probe(bool),
+        #[prost(uint64, tag = "3")]
+        Claim(u64),
+        #[prost(message, tag = "4")]
+        Copy(super::TenantState),
+        #[prost(message, tag = "5")]
+        Forget(super::StateVersion),
+        #[prost(message, tag = "6")]
+        Increments(super::Increments),
+        #[prost(bool, tag = "7")]
+        Invite(bool),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HomeAnswers {
+    #[prost(message, repeated, tag = "1")]
+    pub answers: ::prost::alloc::vec::Vec<HomeAnswer>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HomeAnswer {
+    #[prost(enumeration = "HomeOutcome", tag = "1")]
+    pub outcome: i32,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(message, optional, tag = "3")]
+    pub state: ::core::option::Option<TenantState>,
+    #[prost(string, tag = "4")]
+    pub home: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "5")]
+    pub published: ::core::option::Option<StateVersion>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StateVersion {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TenantState {
+    #[prost(message, optional, tag = "1")]
+    pub version: ::core::option::Option<StateVersion>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub registry: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "3")]
+    pub applied: ::prost::alloc::vec::Vec<AppliedIncrements>,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub pushes: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "5")]
+    pub labels: ::core::option::Option<ExternalLabels>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExternalLabels {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppliedIncrements {
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
+    #[prost(uint64, tag = "3")]
+    pub sequence: u64,
+    #[prost(int64, tag = "4")]
+    pub applied_ms: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Increments {
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
+    #[prost(uint64, tag = "3")]
+    pub sequence: u64,
+    #[prost(uint64, tag = "4")]
+    pub spans: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub registry: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SavedHome {
+    #[prost(string, tag = "1")]
+    pub tenant: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub state: ::core::option::Option<TenantState>,
+    #[prost(message, repeated, tag = "3")]
+    pub increments: ::prost::alloc::vec::Vec<Increments>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum HomeOutcome {
+    Unavailable = 0,
+    Accepted = 1,
+    Rejected = 2,
+    Occupied = 3,
+}
+impl HomeOutcome {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unavailable => "HOME_OUTCOME_UNAVAILABLE",
+            Self::Accepted => "HOME_OUTCOME_ACCEPTED",
+            Self::Rejected => "HOME_OUTCOME_REJECTED",
+            Self::Occupied => "HOME_OUTCOME_OCCUPIED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "HOME_OUTCOME_UNAVAILABLE" => Some(Self::Unavailable),
+            "HOME_OUTCOME_ACCEPTED" => Some(Self::Accepted),
+            "HOME_OUTCOME_REJECTED" => Some(Self::Rejected),
+            "HOME_OUTCOME_OCCUPIED" => Some(Self::Occupied),
+            _ => None,
+        }
+    }
+}

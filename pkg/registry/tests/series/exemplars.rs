@@ -40,6 +40,12 @@ fn exemplar_is_in_every_scrape_until_two_more_collections() {
     assert_eq!(scrape(&registry, 6).exemplars.len(), 1);
     collect(7);
     assert!(scrape(&registry, 8).exemplars.is_empty());
+
+    push(&registry, &table, 9, &[("a", "a", 0.1)]);
+    registry.mark_exemplars_as_scraped(10);
+    collect(11);
+    collect(12);
+    assert!(scrape(&registry, 13).exemplars.is_empty());
 }
 
 /// A span may end slightly in the future, but its exemplar must not be later than the sample.

@@ -19,6 +19,7 @@ use spanmill_registry::{
 };
 
 mod exemplars;
+mod increments;
 mod replaced_tables;
 
 /// All samples of a collection or scrape, by series.
@@ -481,7 +482,7 @@ proptest! {
         pushes in prop::collection::vec((0_u8..2, "[a-e]", 0_u32..30), 1..60)
     ) {
         let (one, of_one) = registry(0);
-        let (third, of_third) = registry(0);
+        let (third, _table) = registry(0);
         let parts = [registry(0), registry(0)];
         for (part, value, tenths) in &pushes {
             // Multiples of 1/4 add up exactly in any order.
@@ -490,9 +491,8 @@ proptest! {
             let (part, table) = &parts[usize::from(*part)];
             push(part, table, 1, &span);
         }
-        for (part, table) in &parts {
-            let deltas = part.take_deltas(table, 2);
-            third.add_deltas(&of_third, &deltas, 2);
+        for (part, _) in &parts {
+            third.add_increments(&increments::take(part, 2, 0), 2);
             prop_assert!(collect(part, 3).series.is_empty());
         }
         let (want, got) = (collect(&one, 3), collect(&third, 3));

@@ -4,11 +4,9 @@
 //! tenant and the origin of the samples, and records as in a segment of the spool. Their positions
 //! are those in the spool of the source.
 
-use bytes::Bytes;
 use model::{SampleSink as _, TenantId};
 
-use crate::encode::v1::put_varint;
-use crate::spool::binary_fields::{Fields, put_slice};
+use crate::spool::binary_fields::Fields;
 use crate::spool::record::{HEADER_BYTES, Header, Kind};
 use crate::spool::row_encoding::Values;
 use crate::spool::{Definitions, SamplesReader, SpoolImport};
@@ -61,7 +59,11 @@ pub(crate) struct Chunk<'a> {
 }
 
 /// Encodes a chunk.
-pub(crate) fn encode(origin: &Origin, records: &[u8]) -> Bytes {
+#[cfg(test)]
+pub(crate) fn encode(origin: &Origin, records: &[u8]) -> bytes::Bytes {
+    use crate::encode::v1::put_varint;
+    use crate::spool::binary_fields::put_slice;
+
     let mut rest = Vec::with_capacity(records.len() + 256);
     put_slice(&mut rest, origin.tenant.as_str().as_bytes());
     put_slice(&mut rest, origin.source.as_bytes());

@@ -1,7 +1,6 @@
 //! The position up to which a tenant's samples have been exported to other nodes, in a file on the
 //! exporting node.
 
-use std::io;
 use std::path::Path;
 
 use super::checked_file;
@@ -43,7 +42,8 @@ impl ExportedPosition {
     /// # Errors
     ///
     /// An error of the system. Then the previous file is still there.
-    pub(crate) fn write(self, directory: &Path) -> io::Result<()> {
+    #[cfg(test)]
+    pub(crate) fn write(self, directory: &Path) -> std::io::Result<()> {
         let mut payload = self.generation.to_le_bytes().to_vec();
         payload.extend_from_slice(&self.position.to_le_bytes());
         checked_file::write(&directory.join(FILE), &MAGIC, &payload, true)

@@ -68,6 +68,7 @@ impl SamplesWriter {
     }
 
     /// Returns the current size of the record in bytes.
+    #[cfg(test)]
     pub(crate) fn bytes(&self) -> usize {
         self.record.len()
     }

@@ -38,6 +38,8 @@ const PROTOCOLS: &str = "1.protocols";
 const CLUSTER_ID: &str = "1.cluster_id";
 /// A digest of its tenants' settings: 16 hexadecimal digits. Optional.
 const SETTINGS: &str = "1.settings";
+/// Its [`NodeReport`](crate::NodeReport) as JSON. Only versions that can be the home of tenants have this key.
+const REPORT: &str = "1.report";
 /// Present if the node has left for good, after copying its spans to object storage.
 const REMOVED: &str = "1.removed";
 /// The prefix of keys for dead nodes that an operator asked to forget. The id of the node follows.
@@ -62,6 +64,8 @@ pub(crate) struct AdvertisedState {
     pub(crate) cluster_id: Option<ClusterId>,
     /// See [`SETTINGS`].
     pub(crate) settings_digest: Option<u64>,
+    /// See [`REPORT`]. Empty if it has none.
+    pub(crate) report: Arc<str>,
     /// Whether it has left the cluster.
     pub(crate) has_left: bool,
     /// See [`REMOVED`].
@@ -94,6 +98,11 @@ impl AdvertisedState {
         keys.extend(
             self.settings_digest
                 .map(|digest| (SETTINGS, format!("{digest:016x}"))),
+        );
+        keys.extend(
+            member
+                .can_be_home
+                .then(|| (REPORT, self.report.to_string())),
         );
         keys.extend(self.is_removed.then(|| (REMOVED, "true".to_owned())));
         keys
@@ -137,6 +146,7 @@ impl AdvertisedState {
                 token_seed: seed.unwrap_or_default(),
                 tokens: tokens.min(TOKENS),
                 version: text(VERSION),
+                can_be_home: key(REPORT).is_some(),
                 is_alive: false,
             },
             load: if thousandths.is_finite() {
@@ -148,6 +158,7 @@ impl AdvertisedState {
             protocols,
             cluster_id: key(CLUSTER_ID).and_then(ClusterId::parse),
             settings_digest: key(SETTINGS).and_then(|digest| u64::from_str_radix(digest, 16).ok()),
+            report: text(REPORT),
             has_left: state == LEFT,
             is_removed: key(REMOVED).is_some(),
         })
@@ -178,6 +189,7 @@ mod tests {
                 token_seed: 0xabc,
                 tokens: 512,
                 version: "0.1.0".into(),
+                can_be_home: false,
                 is_alive: false,
             },
             load: 0.25,
@@ -185,6 +197,7 @@ mod tests {
             protocols: Some(ProtocolVersions::OURS),
             cluster_id: None,
             settings_digest: None,
+            report: Arc::default(),
             has_left: false,
             is_removed: false,
         }
@@ -236,6 +249,8 @@ mod tests {
             advertised.has_left = has_left;
             advertised.cluster_id = Some(ClusterId(1));
             advertised.settings_digest = Some(2);
+            advertised.member.can_be_home = true;
+            advertised.report = "{}".into();
             let keys = advertised.to_keys();
             if has_left {
                 advertised.member.state = MemberState::Unknown;

@@ -34,6 +34,8 @@ pub struct MemberStatus {
     pub cluster_id: Option<ClusterId>,
     /// The digest of its tenants' settings, if it has published one.
     pub settings_digest: Option<u64>,
+    /// Its [`NodeReport`](crate::NodeReport) as JSON; empty if its version has none.
+    pub report: Arc<str>,
     /// Whether it is this node.
     pub is_self: bool,
 }
@@ -159,6 +161,7 @@ impl Membership {
                 protocols: state.protocols,
                 cluster_id: state.cluster_id,
                 settings_digest: state.settings_digest,
+                report: state.report,
                 is_self: id == *own,
             }
         });

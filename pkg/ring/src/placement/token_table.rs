@@ -14,7 +14,7 @@ use crate::tokens;
 /// percent.
 ///
 /// Nodes of different versions have to agree on it, so it must never change.
-pub(crate) const RANGE_BITS: u32 = 18;
+const RANGE_BITS: u32 = 18;
 
 /// The ring positions of all members, and the first position for each token range.
 #[derive(Debug, Default)]

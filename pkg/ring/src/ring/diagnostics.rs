@@ -1,4 +1,5 @@
-//! Reports how other nodes differ from this one: in cluster, clock, settings, seed or protocol.
+//! Reports how other nodes differ from this one: in cluster, clock, settings, seed or protocol. Also reports
+//! a node with the same id.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,6 +12,7 @@ use super::{Ring, Shared};
 use crate::cluster_id::ClusterId;
 use crate::gossip::MemberStatus;
 use crate::gossip::frame::FrameError;
+use crate::gossip::membership::Duplicate;
 use crate::peers::Isolation;
 use crate::protocol_versions::ProtocolVersions;
 use crate::time;
@@ -63,6 +65,27 @@ impl Ring {
 }
 
 impl Shared {
+    /// Records whether another node has the id of this one, and logs changes.
+    pub(super) fn record_duplicate(&self, duplicate: Option<Duplicate>, now: Instant) {
+        let mut own = self.own.lock();
+        let is_new = own.duplicate != duplicate;
+        own.duplicate = duplicate;
+        let must_wait = duplicate.is_some_and(|duplicate| duplicate.is_earlier);
+        own.lifecycler.set_duplicate(must_wait, now);
+        drop(own);
+        match duplicate {
+            Some(duplicate) if is_new => tracing::error!(
+                id = %self.identity.id,
+                other = %duplicate.gossip_address,
+                stands_back = must_wait,
+                "another node has the same metrics_generator.ring.instance_id; the one that started later \
+                 accepts no spans"
+            ),
+            None if is_new => tracing::info!("no other node has the same instance_id any more"),
+            Some(_) | None => {}
+        }
+    }
+
     /// Updates the members with other settings, and logs changes.
     pub(super) fn compare_settings(&self, members: &[MemberStatus], now: Instant) {
         let mut settings = self.settings.lock();

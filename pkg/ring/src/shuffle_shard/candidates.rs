@@ -1,4 +1,6 @@
-//! Chooses the generators of a tenant, evenly among the zones.
+//! Orders the generators for a tenant, and chooses the first ones.
+//!
+//! The tenant ranks the generators of each zone by a hash of its own. Its order takes one from each zone in turn.
 
 use std::ops::Range;
 
@@ -23,8 +25,17 @@ struct Candidate {
     index: MemberIndex,
     /// The hash of the member's id.
     id: u64,
-    /// Whether the member has all its tokens.
-    is_full: bool,
+    /// The number of its tokens.
+    tokens: u16,
+}
+
+/// What decides the order of a tenant.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Preference {
+    /// The hash of the tenant's id.
+    pub(crate) tenant: u64,
+    /// The member that comes first, whatever its rank is.
+    pub(crate) first: Option<MemberIndex>,
 }
 
 #[derive(Debug)]
@@ -42,6 +53,8 @@ pub(crate) enum Chosen {
     All,
     /// No member.
     None,
+    /// This member.
+    One(MemberIndex),
     /// These members.
     Some(MemberSet),
 }
@@ -56,6 +69,7 @@ impl Chosen {
         match self {
             Self::All => true,
             Self::None => false,
+            Self::One(only) => *only == index,
             Self::Some(set) => set.has(index),
         }
     }
@@ -100,7 +114,7 @@ impl Candidates {
         let all = owners.into_iter().map(|(index, member)| Candidate {
             index: MemberIndex(index),
             id: xxh3_64(member.id.as_bytes()),
-            is_full: member.tokens >= TOKENS,
+            tokens: member.tokens,
         });
         Self {
             all: all.collect(),
@@ -114,57 +128,96 @@ impl Candidates {
         self.all.iter().map(|candidate| candidate.index)
     }
 
-    /// Whether a tenant with `size` generators uses all of them. 0 means all.
-    pub(crate) fn are_all(&self, size: usize) -> bool {
-        size == 0 || size >= self.all.len()
-    }
-
     /// Chooses `size` candidates except those in `without`; all if `size` is 0 or there are no
     /// more.
-    pub(crate) fn choose(&self, tenant: u64, size: usize, without: &[MemberIndex]) -> Chosen {
-        if without.is_empty() && self.are_all(size) {
+    pub(crate) fn choose(
+        &self,
+        preference: Preference,
+        size: usize,
+        without: &[MemberIndex],
+    ) -> Chosen {
+        if without.is_empty() && (size == 0 || size >= self.all.len()) {
             return Chosen::All;
         }
-        let size = if size == 0 { usize::MAX } else { size };
-        // Rank the candidates of each zone, and also the zones. If `size` is not a multiple of the
-        // number of zones, the zones with one generator more then differ between tenants.
-        let rank = |hash: u64| xxh3_64_with_seed(&hash.to_le_bytes(), tenant);
-        let mut ranked = Vec::with_capacity(self.all.len());
-        let mut zones = Vec::with_capacity(self.zones.len());
-        for zone in &self.zones {
-            let start = ranked.len();
-            let members = self.all.get(zone.members.clone()).unwrap_or_default();
-            let left = members.iter().filter(|one| !without.contains(&one.index));
-            ranked.extend(left.map(|one| (rank(one.id), one)));
-            let own = ranked.get_mut(start..).unwrap_or_default();
-            own.sort_unstable_by_key(|(rank, one)| (*rank, one.index));
-            zones.push((rank(zone.name), start..ranked.len()));
+        if size == 1 {
+            let order = self.order(preference, without);
+            return order
+                .first()
+                .map_or(Chosen::None, |only| Chosen::One(*only));
         }
-        zones.sort_by_key(|(rank, _)| *rank);
+        let ranked = self.ranked(preference, without);
         if ranked.is_empty() {
             return Chosen::None;
         }
-
         let mut set = MemberSet::of(self.members);
         let mut full = 0;
-        let mut is_at_end = false;
-        while !is_at_end {
-            is_at_end = true;
+        for candidate in ranked {
+            set.insert(candidate.index);
+            // Candidates that do not have all their tokens yet are added, but do not count.
+            full += usize::from(candidate.is_full());
+            if size != 0 && full == size {
+                break;
+            }
+        }
+        Chosen::Some(set)
+    }
+
+    /// Returns the order in which candidates get a tenant as a whole. A candidate with a quarter of its
+    /// tokens has its place for a quarter of the tenants, and comes last for the others.
+    pub(crate) fn order(
+        &self,
+        preference: Preference,
+        without: &[MemberIndex],
+    ) -> Vec<MemberIndex> {
+        let mut ranked = self.ranked(preference, without);
+        ranked.sort_by_key(|candidate| !candidate.is_ready_for(preference.tenant));
+        ranked.iter().map(|candidate| candidate.index).collect()
+    }
+
+    /// Returns the candidates by rank. Each zone in turn gives its next candidates, up to one with all tokens.
+    fn ranked(&self, preference: Preference, without: &[MemberIndex]) -> Vec<&Candidate> {
+        // The zones are ranked, too. If a tenant's size is not a multiple of the number of zones, the zones
+        // with one generator more then differ between tenants.
+        let rank = |hash: u64| xxh3_64_with_seed(&hash.to_le_bytes(), preference.tenant);
+        let mut by_zone = Vec::with_capacity(self.all.len());
+        let mut zones = Vec::with_capacity(self.zones.len());
+        for zone in &self.zones {
+            let start = by_zone.len();
+            let members = self.all.get(zone.members.clone()).unwrap_or_default();
+            let left = members.iter().filter(|one| !without.contains(&one.index));
+            by_zone.extend(left.map(|one| (rank(one.id), one)));
+            let own = by_zone.get_mut(start..).unwrap_or_default();
+            own.sort_unstable_by_key(|(rank, one)| (*rank, one.index));
+            zones.push((rank(zone.name), start..by_zone.len()));
+        }
+        zones.sort_by_key(|(rank, _)| *rank);
+        let mut ranked: Vec<&Candidate> = Vec::with_capacity(by_zone.len());
+        while ranked.len() < by_zone.len() {
             for (_, zone) in &mut zones {
-                // Candidates that do not have all their tokens yet are added, but do not count
-                // towards `size`.
-                while full < size
-                    && let Some((_, next)) = zone.next().and_then(|next| ranked.get(next))
-                {
-                    is_at_end = false;
-                    set.insert(next.index);
-                    if next.is_full {
-                        full += 1;
+                while let Some((_, next)) = zone.next().and_then(|next| by_zone.get(next)) {
+                    ranked.push(next);
+                    if next.is_full() {
                         break;
                     }
                 }
             }
         }
-        Chosen::Some(set)
+        if let Some(first) = preference.first {
+            ranked.sort_by_key(|candidate| candidate.index != first);
+        }
+        ranked
+    }
+}
+
+impl Candidate {
+    fn is_full(&self) -> bool {
+        self.tokens >= TOKENS
+    }
+
+    /// Whether it has enough tokens to get this tenant as a whole.
+    fn is_ready_for(&self, tenant: u64) -> bool {
+        // Another hash than the rank, which is low for exactly the tenants that this candidate gets.
+        let step = || xxh3_64_with_seed(&tenant.to_le_bytes(), self.id) % u64::from(TOKENS);
+        self.is_full() || step() < u64::from(self.tokens)
     }
 }

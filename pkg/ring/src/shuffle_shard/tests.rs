@@ -1,10 +1,10 @@
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::member::Member;
+use crate::node_report::{Assignment, Assignments, HomeChoice};
 use crate::test_members::{generator, generators, id, in_three_zones, tokens};
 use crate::tokens::TOKENS;
 
@@ -107,52 +107,81 @@ proptest! {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+fn homes(shard: &Shard) -> Vec<&str> {
+    let homes = shard.homes().into_iter();
+    homes
+        .filter_map(|index| id(shard.placement(), Some(index)))
+        .collect()
+}
 
-    /// forall clusters, also while some join: who asks often is told the same as before.
-    #[test]
-    fn table_of_a_busy_tenant_says_what_the_ring_does(
-        members in generators(2..=20), size in 1_usize..8, number in 0_usize..99,
-        fewer in 0..=TOKENS
-    ) {
-        let mut members = members;
-        members[0].tokens = fewer;
-        let placement = Arc::new(Placement::new(members));
-        let ask = || Shard::new(placement.clone(), &tenant(number), size);
-        let first = ask();
-        prop_assert!(first.table.is_none());
-        for _ in 0..20 {
-            ask();
-        }
-        let last = ask();
-        prop_assert_eq!(last.table.is_some(), last.chosen != Chosen::All);
-        // The first and the last of many stretches, whose neighbours are others'.
-        let edges = tokens().flat_map(|token| [token.0 & !0x3fff, token.0 | 0x3fff]);
-        for token in tokens().chain(edges.map(Token)) {
-            prop_assert_eq!(first.owner(token), last.owner(token));
-        }
-        let gone: Vec<_> = last.members().take(1).collect();
-        prop_assert!(last.without(&gone).owner(Token(7)) != Some(gone[0]));
+fn with_settings(placement: &Placement, size: Option<u64>, home: &str) -> Shard {
+    Shard::of(
+        Arc::new(placement.clone()),
+        &tenant(1),
+        ShardSettings { size, home },
+    )
+}
+
+#[test]
+fn tenant_without_settings_sends_everything_to_its_home() {
+    let shard = with_settings(&Placement::new(in_three_zones(0..9)), None, "");
+    assert_eq!(shard.only_member(), shard.homes().first().copied());
+    assert!(tokens().all(|token| shard.owner(token) == shard.only_member()));
+    let zone = |place: usize| &shard.placement.member(shard.homes()[place]).unwrap().zone;
+    assert_ne!(zone(0), zone(1));
+}
+
+#[test]
+fn settings_take_precedence_over_the_assignment() {
+    let assignment = Assignment {
+        size: 3,
+        home: Some(HomeChoice {
+            generator: "generator-4".to_owned(),
+            chosen_ms: 1,
+        }),
+    };
+    let assignments = Assignments::from([(tenant(1).to_string(), assignment)]);
+    let placement = Placement::new(in_three_zones(0..9)).with_assignments(assignments);
+    let by_rank = shard(&in_three_zones(0..9), 1, 1);
+    for (size, home, want) in [
+        (None, "", (3, "generator-4")),
+        (Some(0), "", (9, "generator-4")),
+        (Some(1), "generator-7", (1, "generator-7")),
+        (None, "gone", (3, homes(&by_rank)[0])),
+    ] {
+        let shard = with_settings(&placement, size, home);
+        assert_eq!((shard.members().count(), homes(&shard)[0]), want);
+        assert!(ids(&shard).contains(want.1));
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn tables_of_many_tenants_take_no_more_than_they_may() {
-    let placement = Arc::new(Placement::new(in_three_zones(0..9)));
-    let has_table = |number| {
-        let ask = || Shard::new(placement.clone(), &tenant(number), 3);
-        for _ in 0..20 {
-            ask();
-        }
-        ask().table.is_some()
+#[test]
+fn generators_of_earlier_versions_get_spans_but_are_no_homes() {
+    let mut members = in_three_zones(0..3);
+    members[0].can_be_home = false;
+    members[2].can_be_home = false;
+    let shard = with_settings(&Placement::new(members), None, "");
+    assert_eq!(
+        (shard.members().count(), homes(&shard)),
+        (3, vec!["generator-1"])
+    );
+}
+
+#[test]
+fn joiner_gets_whole_tenants_in_proportion_to_its_tokens() {
+    let tenants_at = |tokens| -> BTreeSet<usize> {
+        let mut members: Vec<Member> = (0..4).map(generator).collect();
+        members[3].tokens = tokens;
+        let placement = Arc::new(Placement::new(members));
+        let only = |number| Shard::new(placement.clone(), &tenant(number), 1).only_member();
+        (0..1_600)
+            .filter(|number| only(*number).unwrap() == MemberIndex(3))
+            .collect()
     };
-    let tables = (0..2_000).filter(|number| has_table(*number)).count();
-    assert!((500..1_500).contains(&tables), "{tables}");
-    // Those who came first have theirs, until it is time for others.
-    assert!(has_table(0) && !has_table(1_999));
-    tokio::time::advance(Duration::from_secs(601)).await;
-    assert!(has_table(1_999));
+    let (quarter, all) = (tenants_at(TOKENS / 4), tenants_at(TOKENS));
+    assert!(quarter.is_subset(&all));
+    assert!((70..130).contains(&quarter.len()), "{}", quarter.len());
+    assert!((340..460).contains(&all.len()), "{}", all.len());
 }
 
 #[test]

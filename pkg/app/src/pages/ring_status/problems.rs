@@ -1,4 +1,4 @@
-//! Describes wrong clocks, rejected gossip and differing settings, for `/ring`.
+//! Describes wrong clocks, rejected gossip, broken connections and differing settings, for `/ring`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -44,6 +44,10 @@ pub(super) fn describe(ring: &Ring, members: &[MemberStatus]) -> Vec<String> {
     }
     for (address, reason) in ring.rejected_peers().into_iter().take(MAX_REJECTED) {
         problems.push(format!("gossip of {} is rejected: {reason}", name(address)));
+    }
+    for (node, report) in ring.reports().iter() {
+        let unreachable = report.unreachable.iter();
+        problems.extend(unreachable.map(|generator| format!("{node} cannot reach {generator}")));
     }
     for status in members {
         let problem = differing_settings(status, members);

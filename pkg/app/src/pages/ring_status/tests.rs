@@ -49,7 +49,7 @@ async fn node() -> Ring {
 }
 
 async fn ask(ring: &Ring, request: Request<Body>) -> (StatusCode, String) {
-    let routes = routes(ring.clone()).merge(admin_routes(ring.clone()));
+    let routes = routes(ring.clone(), None).merge(admin_routes(ring.clone()));
     let response = routes.oneshot(request).await.unwrap();
     let status = response.status();
     let body = to_bytes(response.into_body(), 1 << 20).await.unwrap();
@@ -82,6 +82,7 @@ async fn shows_the_ring_as_json_and_as_an_escaped_page() {
             // The node takes its tokens in steps.
             tokens: response.members[0].tokens,
             share: 1.0,
+            homes: 0,
             load: 0.0,
             heartbeat_age_seconds: 0.0,
             version: "1.2.3".to_owned(),

@@ -44,6 +44,9 @@ pub(crate) struct NodeTenantStatus {
     pub(super) status: TenantResponse,
     /// Whether the node has series of the tenant. Only then do its limits count.
     pub(super) has_series: bool,
+    /// Whether the node sends its counts to the home instead.
+    #[serde(default)]
+    pub(super) is_helper: bool,
 }
 
 /// Sort keys by tenant.
@@ -69,9 +72,11 @@ impl Tenants {
         let described = spawn_blocking(move || {
             let ids = names.iter().filter_map(|name| TenantId::parse(name).ok());
             let described = ids.filter_map(|id| {
+                let is_helper = tenants.is_helper(&id);
                 Some(NodeTenantStatus {
                     status: tenants.describe(&id)?,
-                    has_series: tenants.has_series(&id),
+                    has_series: is_helper == Some(false),
+                    is_helper: is_helper == Some(true),
                 })
             });
             described.collect()

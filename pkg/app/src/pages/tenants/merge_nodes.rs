@@ -23,20 +23,26 @@ impl MergedTenant {
         let NodeTenantStatus {
             status: mut other,
             has_series,
+            is_helper,
         } = part;
         let share = TenantNode {
             node: node.to_string(),
+            is_helper,
             series: other.series.active,
             spans_per_second: other.spans.per_second,
         };
-        other.nodes = if has_series { vec![share] } else { Vec::new() };
+        other.nodes = if has_series || is_helper {
+            vec![share]
+        } else {
+            Vec::new()
+        };
         let Some(sum) = &mut self.status else {
             self.status = Some(other);
             self.has_series = has_series;
             return;
         };
-        // Each generator applies the limit separately, so limits are added up. A distributor only
-        // knows the setting.
+        // During an upgrade, generators without homes apply the limit separately, so limits are added up.
+        // Distributors and helpers only know the setting.
         let add_limits = self.has_series && has_series;
         if has_series && !self.has_series {
             sum.series.limit = other.series.limit;
@@ -168,6 +174,7 @@ mod tests {
                 ..TenantResponse::default()
             },
             has_series: true,
+            is_helper: false,
         }
     }
 
@@ -192,6 +199,7 @@ mod tests {
                 ..TenantResponse::default()
             },
             has_series: false,
+            is_helper: false,
         };
         let parts = [
             ("d1", distributor.clone()),

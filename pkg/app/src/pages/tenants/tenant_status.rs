@@ -12,10 +12,9 @@ use crate::tenants_api::{
 };
 
 impl Tenants {
-    /// Returns whether this node has series of a tenant.
-    pub(super) fn has_series(&self, tenant: &TenantId) -> bool {
-        let generator = self.generator.as_ref();
-        generator.is_some_and(|generator| generator.overview(tenant).is_some())
+    /// Returns whether this node is a helper of a tenant; `None` if it has no instance of it.
+    pub(super) fn is_helper(&self, tenant: &TenantId) -> Option<bool> {
+        Some(self.generator.as_ref()?.overview(tenant)?.is_helper)
     }
 
     /// Returns the status of a tenant; `None` if no component knows it.

@@ -165,7 +165,7 @@ mod tests {
     use model::LabelSetBuf;
 
     use super::*;
-    use crate::collection_scheduler::DiscardSink;
+    use crate::instance::HeldSamples;
 
     fn named(name: &str) -> LabelSetBuf {
         let mut labels = LabelSetBuf::new();
@@ -179,7 +179,7 @@ mod tests {
     }
 
     fn collect(estimate: &SanitizationEstimate, names: &[&str], now_ms: i64) -> SanitizationStats {
-        let mut discard = DiscardSink;
+        let mut discard = HeldSamples::default();
         let mut sink = CountingSink::new(Some(estimate), &mut discard);
         for name in names {
             sink.label_set(named(name).finish());

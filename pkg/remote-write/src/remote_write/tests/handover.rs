@@ -1,9 +1,18 @@
-//! The hand-over of undelivered samples to another node.
+//! The target of a hand-over of undelivered samples.
 
 use model::{Metadata, MetricType};
 
 use super::*;
 use crate::handover::ChunkError;
+use crate::handover::chunk::{Origin, encode};
+use crate::handover::exported_position::ExportedPosition;
+use crate::handover::test_source::Exporter;
+
+#[derive(Clone, Debug)]
+struct ExportedChunk {
+    bytes: bytes::Bytes,
+    samples: u64,
+}
 
 /// Starts a node whose tenants all send to the same endpoints.
 fn node(endpoints: &[serde_json::Value]) -> Fixture {
@@ -43,20 +52,36 @@ impl Fixture {
         Ok(taken.samples)
     }
 
+    /// Returns the undelivered samples of a tenant as chunks, with a new generation.
+    fn chunks(&self, tenant: &str) -> Vec<ExportedChunk> {
+        let queues = self.remote_write.shared().tenants.lock()[&id(tenant)].clone();
+        let undelivered = queues.queues().iter().map(|it| it.undelivered()).collect();
+        let mut exporter = Exporter::new(Arc::clone(&queues.spool), undelivered);
+        let generation = rand::random();
+        let parts = std::iter::from_fn(|| exporter.next().unwrap()).filter(|part| part.samples > 0);
+        let chunks = parts.map(|part| {
+            let origin = Origin {
+                tenant: id(tenant),
+                source: "a".to_owned(),
+                generation,
+                first: part.first,
+                end: part.end,
+            };
+            ExportedChunk {
+                bytes: encode(&origin, &part.records),
+                samples: part.samples,
+            }
+        });
+        chunks.collect()
+    }
+
     /// Hands over all samples of a tenant. Returns the number of chunks.
     fn hand_over_all(&self, tenant: &str, to: &Self) -> usize {
-        let handover = self.remote_write.export(&id(tenant), "a").unwrap();
-        let Some(mut handover) = handover else {
-            return 0;
-        };
-        let mut chunks = 0;
-        while let Some(chunk) = handover.next_chunk().unwrap() {
-            assert_eq!(to.take(tenant, &chunk).unwrap(), chunk.samples);
-            handover.mark_imported();
-            chunks += 1;
+        let chunks = self.chunks(tenant);
+        for chunk in &chunks {
+            assert_eq!(to.take(tenant, chunk).unwrap(), chunk.samples);
         }
-        assert_eq!(handover.remaining_samples(), 0);
-        chunks
+        chunks.len()
     }
 }
 
@@ -72,10 +97,7 @@ fn assert_balanced(fixture: &Fixture) {
     ];
     let dropped = reasons.map(|reason| fixture.count(&format!("samples_dropped_total {reason}")));
     let pending = fixture.remote_write.unsent_samples(&id("acme"));
-    let sum = fixture.count("samples_sent_total")
-        + fixture.count("samples_handed_over_total")
-        + dropped.iter().sum::<u64>()
-        + pending;
+    let sum = fixture.count("samples_sent_total") + dropped.iter().sum::<u64>() + pending;
     assert_eq!(sum, spooled);
 }
 
@@ -90,10 +112,6 @@ async fn samples_that_are_handed_over_arrive_once_and_in_order_beside_the_target
     source.fail(3).await;
     assert_eq!(source.remote_write.undelivered_tenants(), [id("acme")]);
     assert_eq!(source.hand_over_all("acme", &target), 1);
-    assert_balanced(&source);
-    assert_eq!(source.count("samples_handed_over_total"), 3);
-    assert_eq!(source.remote_write.undelivered_tenants(), []);
-    // Each sample counts at the first node that imported it. The source has nothing to send.
     let of_acme = |name: &str| target.metric(&format!("{name}{{tenant=\"acme\"}}"));
     for name in [
         "samples_taken_over_total",
@@ -141,7 +159,7 @@ async fn imported_tenant_without_an_instance_is_delivered_and_forgotten() {
         write_one(&source.writer(tenant), value);
     }
     source.fail(3).await;
-    for tenant in ["acme", "globex", "initech"] {
+    for tenant in ["acme", "globex"] {
         source.hand_over_all(tenant, &target);
     }
     receiver.requests.lock().clear();
@@ -150,8 +168,10 @@ async fn imported_tenant_without_an_instance_is_delivered_and_forgotten() {
     let mut values = receiver.values();
     values.sort_by(f64::total_cmp);
     assert_eq!(values, [1.0, 2.0, 3.0]);
-    assert_eq!(source.remote_write.remove_delivered_tenants(), 0);
-    let left = std::fs::read_dir(source.directory.path()).unwrap().count();
+    assert_eq!(source.remote_write.remove_delivered_tenants(), 2);
+    target.remote_write.stop_and_wait().await;
+    assert_eq!(target.remote_write.remove_delivered_tenants(), 0);
+    let left = std::fs::read_dir(target.directory.path()).unwrap().count();
     assert_eq!(left, 0);
 }
 
@@ -163,17 +183,10 @@ async fn repeated_chunk_is_imported_once_also_after_a_restart() {
     let writer = source.writer("acme");
     write_one(&writer, 1.0);
     source.fail(1).await;
-    let mut handover = source
-        .remote_write
-        .export(&id("acme"), "a")
-        .unwrap()
-        .unwrap();
-    let chunk = handover.next_chunk().unwrap().unwrap();
+    let chunks = source.chunks("acme");
+    let chunk = chunks[0].clone();
     assert_eq!(target.take("acme", &chunk).unwrap(), 1);
     assert_eq!(target.take("acme", &chunk).unwrap(), 0);
-    // The source does not know of the import, so it returns the same chunk.
-    let again = handover.next_chunk().unwrap().unwrap();
-    assert_eq!(again.bytes, chunk.bytes);
     let next = node_in(target.stop().await, &endpoints);
     assert_eq!(next.take("acme", &chunk).unwrap(), 0);
     receiver.requests.lock().clear();
@@ -232,56 +245,13 @@ fn assert_each_has(receiver: &Receiver, want: &[f64]) {
     }
 }
 
-/// The source crashes after a chunk was imported, and before it could save that.
-#[tokio::test]
-async fn source_that_crashes_during_a_hand_over_continues_it() {
-    let (receiver, url) = Receiver::ruled(down).await;
-    let endpoints = [endpoint(&url)];
-    let (source, target) = (node(&endpoints), node(&endpoints));
-    write_much(&source.writer("acme"), 1..4);
-    source.fail(4_500).await;
-    let mut handover = source
-        .remote_write
-        .export(&id("acme"), "a")
-        .unwrap()
-        .unwrap();
-    let first = handover.next_chunk().unwrap().unwrap();
-    assert!(first.bytes.len() < 1 << 20, "{}", first.bytes.len());
-    target.take("acme", &first).unwrap();
-    assert_eq!(handover.mark_imported(), first.samples);
-    let second = handover.next_chunk().unwrap().unwrap();
-    target.take("acme", &second).unwrap();
-    drop(handover);
-
-    let next = node_in(source.stop().await, &endpoints);
-    next.fail(4_500 - first.samples).await;
-    let mut handover = next.remote_write.export(&id("acme"), "a").unwrap().unwrap();
-    let again = handover.next_chunk().unwrap().unwrap();
-    assert_eq!(target.take("acme", &again).unwrap(), 0);
-    handover.mark_imported();
-    let mut taken = first.samples + second.samples;
-    while let Some(chunk) = handover.next_chunk().unwrap() {
-        taken += target.take("acme", &chunk).unwrap();
-        handover.mark_imported();
-    }
-    assert_eq!(taken, 4_500);
-    receiver.requests.lock().clear();
-    receiver.set_rule(|_| None);
-    target.recover().await;
-    assert_each_has(&receiver, &[1.0, 2.0, 3.0]);
-    assert_eq!(
-        next.count("samples_handed_over_total"),
-        4_500 - first.samples
-    );
-}
-
-/// Also if a power failure has lost the latest cursors, or all of them.
+/// The cursors may be older than the file `handed-over`, or missing.
 #[tokio::test]
 async fn node_that_comes_back_does_not_send_what_it_handed_over() {
-    for keeps_cursors in [Some(true), Some(false), None] {
+    for keeps_cursors in [true, false] {
         let (receiver, url) = Receiver::ruled(down).await;
         let endpoints = [endpoint_of_ones(&url)];
-        let (source, target) = (node(&endpoints), node(&endpoints));
+        let source = node(&endpoints);
         let writer = source.writer("acme");
         for value in [1.0, 2.0] {
             write_one(&writer, value);
@@ -297,16 +267,16 @@ async fn node_that_comes_back_does_not_send_what_it_handed_over() {
             };
             paths.find(is_cursor).unwrap()
         };
-        let before = std::fs::read(cursor()).unwrap();
-        source.hand_over_all("acme", &target);
+        let exported = ExportedPosition {
+            generation: 1,
+            position: 2,
+        };
+        exported.write(&tenant).unwrap();
         let path = cursor();
-        target.stop().await;
         drop(writer);
         let directory = source.stop().await;
-        match keeps_cursors {
-            Some(true) => {}
-            Some(false) => std::fs::write(path, before).unwrap(),
-            None => std::fs::remove_file(path).unwrap(),
+        if !keeps_cursors {
+            std::fs::remove_file(path).unwrap();
         }
         receiver.requests.lock().clear();
         receiver.set_rule(|_| None);
@@ -345,7 +315,7 @@ async fn each_destination_gets_exactly_its_undelivered_samples() {
     for settings in &mut endpoints {
         settings["queue_config"] = json!({"max_samples_per_send": 100, "max_shards": 4, "min_backoff": "1ms", "max_backoff": "2ms"});
     }
-    let (source, between) = (node(&endpoints), node(&endpoints));
+    let (source, target) = (node(&endpoints), node(&endpoints));
     let writer = source.writer("acme");
     // `other` has the first collection, and the first two requests of the second.
     write_much(&writer, 1..2);
@@ -361,13 +331,8 @@ async fn each_destination_gets_exactly_its_undelivered_samples() {
     // A request may not be full.
     assert!((4_500 + 2_800..4_500 + 3_000).contains(&left), "{left}");
     source.remote_write.stop_and_wait().await;
-    source.hand_over_all("acme", &between);
-    assert_balanced(&source);
-    // The target hands them over to a third node while both receivers fail.
-    between.fail(left).await;
-    let last = node(&endpoints);
-    between.hand_over_all("acme", &last);
-    assert_balanced(&between);
+    source.hand_over_all("acme", &target);
+    target.remote_write.flush(Duration::from_secs(60)).await;
     sink.requests.lock().clear();
     for receiver in [&sink, &other] {
         receiver.set_rule(|_| None);
@@ -379,10 +344,10 @@ async fn each_destination_gets_exactly_its_undelivered_samples() {
         seen += request.timeseries.len() as u64;
         seen <= taken
     });
-    last.recover().await;
+    target.recover().await;
     assert_each_has(&sink, &[1.0, 2.0, 3.0]);
     assert_each_has(&other, &[1.0, 2.0, 3.0]);
-    assert_balanced(&last);
+    assert_balanced(&target);
 }
 
 #[tokio::test]
@@ -393,12 +358,8 @@ async fn rejected_chunk_leaves_nothing_and_another_node_imports_it() {
     write_much(&source.writer("acme"), 1..2);
     write_one(&source.writer("acme"), 2.0);
     source.fail(1_501).await;
-    let mut handover = source
-        .remote_write
-        .export(&id("acme"), "a")
-        .unwrap()
-        .unwrap();
-    let chunk = handover.next_chunk().unwrap().unwrap();
+    let chunks = source.chunks("acme");
+    let chunk = chunks[0].clone();
 
     let full = node(&endpoints);
     let mut config = spool(&full.directory);
@@ -468,62 +429,11 @@ async fn rejected_chunk_leaves_nothing_and_another_node_imports_it() {
     );
 
     let target = node(&endpoints);
-    assert_eq!(target.take("acme", &chunk).unwrap(), chunk.samples);
-    drop(handover);
-    assert_eq!(
-        source.hand_over_rest("acme", &target),
-        1_501 - chunk.samples
-    );
+    for chunk in &chunks {
+        assert_eq!(target.take("acme", chunk).unwrap(), chunk.samples);
+    }
     receiver.requests.lock().clear();
     receiver.set_rule(|_| None);
     target.recover().await;
     assert_eq!(target.count("samples_sent_total"), 1_501);
-}
-
-impl Fixture {
-    /// Hands over the remaining chunks. Returns how many samples were new to the other node.
-    fn hand_over_rest(&self, tenant: &str, to: &Self) -> u64 {
-        let handover = self.remote_write.export(&id(tenant), "a").unwrap();
-        let (mut handover, mut taken) = (handover.unwrap(), 0);
-        while let Some(chunk) = handover.next_chunk().unwrap() {
-            taken += to.take(tenant, &chunk).unwrap();
-            handover.mark_imported();
-        }
-        taken
-    }
-}
-
-/// Samples that the disk has lost are counted at the source. The others are handed over.
-#[tokio::test]
-async fn damaged_samples_of_the_source_are_counted_there() {
-    let (receiver, url) = Receiver::ruled(down).await;
-    let endpoints = [endpoint_of_ones(&url)];
-    let (source, target) = (node(&endpoints), node(&endpoints));
-    let writer = source.writer("acme");
-    for value in [1.0, 2.0, 3.0] {
-        write_one(&writer, value);
-    }
-    source.fail(3).await;
-    drop(writer);
-    let tenant = source.directory.path().join(id("acme").directory());
-    for file in std::fs::read_dir(tenant).unwrap() {
-        let path = file.unwrap().path();
-        if path
-            .extension()
-            .is_some_and(|extension| extension == "segment")
-        {
-            let mut bytes = std::fs::read(&path).unwrap();
-            // The last record is 3.0's, of 70 bytes or so, and before it is 2.0's.
-            let place = bytes.len() - 100;
-            bytes[place] ^= 1;
-            std::fs::write(path, bytes).unwrap();
-        }
-    }
-    assert_eq!(source.hand_over_all("acme", &target), 1);
-    assert_eq!(source.count("samples_handed_over_total"), 2);
-    assert_eq!(source.count("samples_dropped_total damaged"), 1);
-    receiver.requests.lock().clear();
-    receiver.set_rule(|_| None);
-    target.recover().await;
-    assert_eq!(receiver.values(), [1.0, 3.0]);
 }

@@ -1,9 +1,8 @@
 //! Export from one spool and import into another.
 
 use super::*;
-use crate::handover::Undelivered;
 use crate::handover::chunk::{Chunk, ChunkError, Origin, encode};
-use crate::handover::export::Exporter;
+use crate::handover::test_source::{Exporter, Undelivered};
 use crate::progress::Progress;
 
 /// Returns the chunks of a node that has sent nothing after a position.

@@ -22,6 +22,7 @@ fn advertised(id: &IncarnationId) -> (IncarnationId, AdvertisedState) {
         token_seed: 1,
         tokens: 512,
         version: "".into(),
+        can_be_home: true,
         is_alive: false,
     };
     let state = AdvertisedState {
@@ -31,6 +32,7 @@ fn advertised(id: &IncarnationId) -> (IncarnationId, AdvertisedState) {
         protocols: Some(ProtocolVersions::OURS),
         cluster_id: None,
         settings_digest: None,
+        report: "".into(),
         has_left: false,
         is_removed: false,
     };

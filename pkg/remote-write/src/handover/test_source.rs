@@ -1,13 +1,12 @@
-//! Reads the undelivered samples of a tenant from the spool, and writes them as the records of
-//! chunks.
+//! The source of a hand-over, for tests of the target. It writes the undelivered samples of a spool as the records
+//! of chunks, as versions without homes do.
 
 use std::io;
 use std::sync::Arc;
 
 use model::{Exemplar, HistogramSample, LabelSet, Metadata, Point, SampleSink, Series};
 
-use super::Undelivered;
-use crate::progress::HandedOver;
+use crate::progress::Progress;
 use crate::spool::record::{HEADER_BYTES, Kind, seal};
 use crate::spool::row_encoding::Values;
 use crate::spool::tailer::{Next, NextRecord, Tailer};
@@ -18,6 +17,36 @@ use crate::spool::{
 /// The size in bytes at which a chunk is closed. With the row that exceeds it, a chunk is smaller
 /// than a mebibyte, unless that row is very long.
 const FULL_BYTES: usize = 960 << 10;
+
+/// The undelivered samples of one destination. Nothing of it is in flight.
+#[derive(Clone, Debug)]
+pub(crate) struct Undelivered {
+    /// The key of the destination.
+    pub(crate) key: u64,
+    /// For each shard, the position before which its samples are delivered or dropped.
+    shard_positions: Vec<u64>,
+    /// The position before which everything is delivered or dropped.
+    pub(crate) completed_position: u64,
+}
+
+impl Undelivered {
+    /// Returns the undelivered samples of a destination by its progress.
+    pub(crate) fn of(key: u64, progress: &Progress) -> Self {
+        let shards = 0..progress.shards();
+        Self {
+            key,
+            shard_positions: shards.map(|shard| progress.shard_position(shard)).collect(),
+            completed_position: progress.completed_position(),
+        }
+    }
+
+    /// Returns whether the destination needs the row at a position, whose label set has this hash.
+    fn needs(&self, position: u64, hash: u32) -> bool {
+        let shard = hash as usize % self.shard_positions.len().max(1);
+        let completed = self.shard_positions.get(shard).copied();
+        position >= completed.unwrap_or(self.completed_position)
+    }
+}
 
 /// Reads the undelivered samples of a tenant. Nothing may be appended any more.
 #[derive(Debug)]
@@ -42,8 +71,6 @@ pub(crate) struct ExportedPart {
     pub(crate) samples: u64,
     /// Records as in a segment, with the positions of this node.
     pub(crate) records: Vec<u8>,
-    /// The samples that each destination needs, by its key.
-    pub(crate) found: Vec<(u64, HandedOver)>,
 }
 
 impl Exporter {
@@ -70,7 +97,7 @@ impl Exporter {
     /// A failure to read the spool.
     pub(crate) fn next(&mut self) -> io::Result<Option<ExportedPart>> {
         let begin = self.position;
-        let mut part = Part::new(&self.undelivered);
+        let mut part = Part::new();
         while part.bytes() < FULL_BYTES {
             let record = match self.record.take() {
                 Some(record) => record,
@@ -118,9 +145,6 @@ impl Exporter {
                 break;
             };
             position += u64::from(samples);
-            if is_new {
-                part.count(&self.undelivered, begin, label_set, head, samples.into());
-            }
             if is_wanted {
                 part.end_row(samples);
                 if part.bytes() >= FULL_BYTES && position < record.end {
@@ -141,7 +165,6 @@ struct Part {
     writer: SamplesWriter,
     metadata: u32,
     records: Vec<u8>,
-    found: Vec<(u64, HandedOver)>,
     samples: u64,
     /// The position of the record that is being filled, and that after it.
     record: u64,
@@ -155,14 +178,12 @@ struct Part {
 }
 
 impl Part {
-    fn new(undelivered: &[Undelivered]) -> Self {
-        let found = undelivered.iter().map(|it| (it.key, HandedOver::default()));
+    fn new() -> Self {
         Self {
             dictionary: Dictionary::default(),
             writer: SamplesWriter::for_import(),
             metadata: NO_METADATA,
             records: Vec::new(),
-            found: found.collect(),
             samples: 0,
             record: 0,
             record_end: 0,
@@ -222,28 +243,6 @@ impl Part {
         self.metadata = NO_METADATA;
     }
 
-    /// Counts the samples of a readable row for each destination that needs them.
-    fn count(
-        &mut self,
-        undelivered: &[Undelivered],
-        position: u64,
-        label_set: DefinedLabelSet<'_>,
-        head: RecordHead<'_>,
-        samples: u64,
-    ) {
-        for (destination, (key, found)) in undelivered.iter().zip(&mut self.found) {
-            let is_new = position >= destination.frontier;
-            if !destination.needs(position, label_set.hash) {
-            } else if head.is_delivered_to(*key) {
-                found.delivered_elsewhere += if is_new { samples } else { 0 };
-            } else if is_new {
-                found.new += samples;
-            } else {
-                found.reread += samples;
-            }
-        }
-    }
-
     fn end_row(&mut self, samples: u32) {
         self.samples += u64::from(samples);
         self.record_end += u64::from(samples);
@@ -279,7 +278,6 @@ impl Part {
             end,
             samples: self.samples,
             records: self.records,
-            found: self.found,
         }
     }
 }

@@ -1,0 +1,110 @@
+//! The home of a tenant fails. Another generator continues its counters, and there are never two writers: the
+//! receiver reports samples that are out of order, and counters that fall.
+
+use std::time::{Duration, Instant};
+
+use spanmill_integration::binaries::binary;
+use spanmill_integration::{Clients, Counted, Network};
+use tokio::time::sleep;
+
+use super::harness::{BETWEEN, Cluster, HOME_G1};
+
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Lets g1 fail under load for longer than an interval, and return. Checks that at most the spans of one interval
+/// are lost. `reported` returns the number of lost spans that the cluster reports.
+fn home_fails(
+    fail: impl AsyncFnOnce(&mut Cluster, &mut Network) -> anyhow::Result<()>,
+    repair: impl AsyncFnOnce(&mut Cluster, &mut Network) -> anyhow::Result<()>,
+    reported: impl AsyncFnOnce(&Cluster) -> anyhow::Result<u64>,
+) -> anyhow::Result<()> {
+    Network::run(async |mut network| {
+        let interval = format!(
+            "overrides: {{defaults: {{metrics_generator: {{collection_interval: {INTERVAL:?}}}}}}}"
+        );
+        let mut cluster = Cluster::start_configured(&mut network, &binary("spanmill")?, |config| {
+            config.with_automatic_size().with(HOME_G1)?.with(&interval)
+        })
+        .await?;
+        let distributors = cluster.addresses();
+        let work = async |clients: &Clients| {
+            clients.more(BETWEEN).await?;
+            sleep(INTERVAL).await;
+            let (start, accepted) = (Instant::now(), clients.accepted());
+            sleep(INTERVAL).await;
+            fail(&mut cluster, &mut network).await?;
+            let of_spangen = (start.elapsed().as_secs() + 1) * Clients::SPANGEN_RATE;
+            let of_interval = (clients.accepted() - accepted)
+                * spanmill_integration::Sent::SPANS_OF_A_REQUEST
+                + of_spangen;
+            cluster.wait_for_generators(2).await?;
+            sleep(2 * INTERVAL).await;
+            repair(&mut cluster, &mut network).await?;
+            cluster.wait_for_generators(3).await?;
+            cluster.wait_for_home("g1").await?;
+            clients.more(BETWEEN).await?;
+            Ok((cluster, network, of_interval))
+        };
+        let ((mut cluster, _network, of_interval), sent) =
+            Clients::during(distributors, work).await?;
+        sleep(INTERVAL).await;
+        let (reported, unsure) = (
+            reported(&cluster).await?,
+            cluster.possibly_duplicated().await?,
+        );
+        cluster
+            .is_within(
+                &sent,
+                sent.spans - of_interval.min(reported),
+                sent.spans + unsure,
+            )
+            .await?;
+        let counted = Counted::read(&cluster.sink.received()).spans;
+        eprintln!(
+            "{} sent, {counted} counted, {reported} reported as lost, {unsure} as possibly twice",
+            sent.spans
+        );
+        cluster.check_series_continue()?;
+        cluster.stop_nodes().await
+    })
+}
+
+#[test]
+fn killed_home_costs_one_interval_at_most() -> anyhow::Result<()> {
+    home_fails(
+        async |cluster, _| cluster.generators[0].kill().await,
+        async |cluster, _| cluster.generators[0].begin(),
+        Cluster::possibly_lost,
+    )
+}
+
+#[test]
+fn frozen_home_writes_nothing_when_it_continues() -> anyhow::Result<()> {
+    home_fails(
+        async |cluster, _| cluster.generators[0].signal("STOP").await,
+        async |cluster, _| cluster.generators[0].signal("CONT").await,
+        Cluster::lost_by_former_homes,
+    )
+}
+
+#[test]
+fn home_that_reaches_only_the_receiver_writes_nothing() -> anyhow::Result<()> {
+    home_fails(
+        async |cluster, network| {
+            let (home, receiver) = (
+                cluster.generators[0].host().address(),
+                network.own_address(),
+            );
+            network.drop(
+                "partition",
+                &format!("ip saddr {home} ip daddr != {receiver}"),
+            )?;
+            network.drop(
+                "partition",
+                &format!("ip daddr {home} ip saddr != {receiver}"),
+            )
+        },
+        async |_, network| network.stop_dropping("partition"),
+        Cluster::lost_by_former_homes,
+    )
+}

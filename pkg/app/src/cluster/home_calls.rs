@@ -1,0 +1,228 @@
+//! Connects the agreement on homes to the ring, the clock and the network, and hands tenants over at a stop.
+
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::http::uri::PathAndQuery;
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use generator::{Call, Homes, Observation};
+use remote_write::RemoteWrite;
+use server::NodeAuthentication;
+use server::grpc::{BytesCodec, call_routes, unary};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tonic::{Request, Status};
+
+use super::Cluster;
+use super::node_channels::NodeChannels;
+use crate::node_rpc::authenticate;
+use crate::process::ShutdownGroup;
+
+/// The path of the gRPC method.
+pub(crate) const EXCHANGE: &str = "/spanmill.v1.Homes/Exchange";
+
+/// The time between two ticks.
+const TICK: Duration = Duration::from_millis(100);
+
+/// The rounds of gossip after which a node counts as silent: half of those after which it is dead.
+const SILENT_ROUNDS: u32 = 4;
+
+/// The maximum size of a call, which limits the state of one tenant: some 25 million series.
+const MAX_REQUEST_BYTES: usize = 256 << 20;
+
+/// The maximum size of a response, which can have the states of many tenants.
+const MAX_RESPONSE_BYTES: usize = 1 << 30;
+
+/// How often a stop checks whether other generators have everything.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Makes the calls of a generator about the homes of tenants.
+#[derive(Clone, Debug)]
+pub(crate) struct HomeCalls {
+    pub(crate) homes: Homes,
+    cluster: Cluster,
+    channels: NodeChannels,
+    /// These tasks continue after the intake has closed.
+    group: ShutdownGroup,
+}
+
+impl HomeCalls {
+    /// Starts the ticks and the calls. The saved states must have been restored.
+    pub(crate) fn start(homes: Homes, cluster: Cluster) -> Self {
+        let calls = Self {
+            homes,
+            cluster,
+            channels: NodeChannels::default(),
+            group: ShutdownGroup::default(),
+        };
+        let ticks = calls.clone();
+        calls.group.tasks.spawn_thread("homes", move || {
+            while !ticks.group.shutdown.wait_blocking(TICK) {
+                ticks.homes.tick(ticks.observe(), Instant::now());
+            }
+        });
+        calls.group.tasks.spawn("home-calls", calls.clone().run());
+        calls
+    }
+
+    /// Returns the gRPC method as a route for the internal listener. It authenticates nodes itself.
+    pub(crate) fn routes(homes: Homes, authentication: NodeAuthentication) -> Router {
+        call_routes([EXCHANGE], MAX_REQUEST_BYTES, move |parts, body| {
+            let (homes, admitted) = (homes.clone(), authenticate(&authentication, &parts));
+            async move {
+                // Checked before the body is read, so that unauthenticated requests cost little.
+                if let Err(status) = admitted {
+                    return status.into_http();
+                }
+                let answer = async |message: Bytes| {
+                    let answered =
+                        spawn_blocking(move || homes.answer(message, Instant::now())).await;
+                    answered.unwrap_or_else(|error| Err(Status::internal(error.to_string())))
+                };
+                unary(body, answer).await
+            }
+        })
+    }
+
+    fn observe(&self) -> Observation {
+        let (ring, silence) = (
+            &self.cluster.ring,
+            self.cluster.gossip_interval * SILENT_ROUNDS,
+        );
+        let members = ring.members();
+        let silent = members
+            .iter()
+            .filter(|status| !status.is_self && status.heartbeat_age > silence);
+        Observation {
+            placement: ring.view().placement(),
+            silent: silent.map(|status| status.member.id.clone()).collect(),
+        }
+    }
+
+    async fn run(self) {
+        let mut calls = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                () = self.homes.until_calls() => {
+                    let due = self.blocking(|homes| homes.take_calls(Instant::now())).await;
+                    calls.extend(due.into_iter().flatten().map(|call| self.make(call)));
+                }
+                Some(()) = calls.next() => {}
+                () = self.group.shutdown.requested() => return,
+            }
+        }
+    }
+
+    async fn make(&self, call: Call) {
+        let response = match timeout(call.timeout, self.exchange(&call)).await {
+            Ok(Ok(response)) => Some(response),
+            Ok(Err(status)) => {
+                tracing::debug!(generator = %call.to.id, error = status.message(), "a call about homes has failed");
+                None
+            }
+            Err(_) => {
+                self.channels.discard(&call.to);
+                None
+            }
+        };
+        self.blocking(|homes| homes.finish(call, response, Instant::now()))
+            .await;
+    }
+
+    async fn exchange(&self, call: &Call) -> Result<Bytes, Status> {
+        let mut request = Request::new(call.message.clone());
+        request
+            .metadata_mut()
+            .as_mut()
+            .extend(self.cluster.clients.authentication_headers());
+        let channel = self.channels.get(&self.cluster, &call.to);
+        let mut client =
+            tonic::client::Grpc::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
+        client
+            .ready()
+            .await
+            .map_err(|error| Status::from_error(error.into()))?;
+        let response = client.unary(request, PathAndQuery::from_static(EXCHANGE), BytesCodec);
+        Ok(response.await?.into_inner())
+    }
+
+    /// Runs an operation on a thread that may block. Returns `None` if it panicked, which is logged.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        run: impl FnOnce(&Homes) -> T + Send + 'static,
+    ) -> Option<T> {
+        let homes = self.homes.clone();
+        spawn_blocking(move || run(&homes)).await.ok()
+    }
+
+    /// Waits until other generators have taken all tenants. This node must be leaving, with its internal listener
+    /// open. Receivers have `for_delivery` to take its samples first, and the generators `for_moves` after that.
+    ///
+    /// Cancel-safe.
+    pub(crate) async fn hand_over(
+        &self,
+        remote_write: &RemoteWrite,
+        for_delivery: Duration,
+        for_moves: Duration,
+    ) {
+        let left = async || {
+            self.blocking(|homes| homes.tenants_to_hand_over(Instant::now()))
+                .await
+                .unwrap_or(0)
+        };
+        let moved = async {
+            while left().await > 0 {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        let too_late = async {
+            let end = Instant::now() + for_delivery;
+            // Collections continue, so a spool that was empty can have samples again.
+            while Instant::now() < end
+                && remote_write.flush(end.duration_since(Instant::now())).await == 0
+            {
+                sleep(CHECK_INTERVAL).await;
+            }
+            // A flush ends early if one receiver keeps failing. Tenants with other receivers still need the time.
+            sleep(end.saturating_duration_since(Instant::now())).await;
+            self.homes.stop_waiting_for_delivery();
+            sleep(for_moves).await;
+        };
+        tokio::select! {
+            () = moved => {}
+            () = too_late => {
+                let tenants = left().await;
+                tracing::warn!(tenants, "other generators have not taken all tenants in time; they continue from their copies");
+            }
+        }
+    }
+
+    /// Collects the remaining tenants a last time, sends the last increments, and ends all calls. Waits for at most
+    /// `patience` after the collections.
+    pub(crate) async fn stop(&self, is_permanent: bool, patience: Duration) {
+        let series = self
+            .blocking(move |homes| homes.stop(is_permanent, Instant::now()))
+            .await;
+        if let Some(series @ 1..) = series {
+            tracing::info!(
+                series,
+                "no generator continues these series, so they have ended"
+            );
+        }
+        let settled = async {
+            while self
+                .blocking(|homes| homes.is_settled(Instant::now()))
+                .await
+                == Some(false)
+            {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        // The rest is saved, or counted as lost.
+        let _ = timeout(patience, settled).await;
+        self.group.shutdown.trigger();
+        self.group.tasks.join(patience).await;
+    }
+}

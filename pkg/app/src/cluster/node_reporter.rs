@@ -1,0 +1,85 @@
+//! Publishes this node's report in gossip: its large tenants, and the generators that it cannot reach.
+
+use std::sync::Arc;
+use std::thread::available_parallelism;
+use std::time::Instant;
+
+use generator::Homes;
+use ring::{Balancer, NodeReport};
+
+use super::Cluster;
+
+/// Makes the reports of this node.
+#[derive(Debug)]
+pub(super) struct NodeReporter {
+    cluster: Cluster,
+    /// `None` if this node is no generator.
+    homes: Option<Homes>,
+    balancer: Balancer,
+    cpus: f64,
+    measured_at: Instant,
+    /// The generators that were out of reach at the last report, and those for which that was logged.
+    failed: Vec<String>,
+    unreachable: Vec<String>,
+}
+
+impl NodeReporter {
+    pub(super) fn new(cluster: Cluster, homes: Option<Homes>) -> Self {
+        let now = Instant::now();
+        Self {
+            balancer: Balancer::new(Arc::clone(&cluster.ring.identity().id), now),
+            cpus: available_parallelism().map_or(1, usize::from) as f64,
+            measured_at: now,
+            failed: Vec::new(),
+            unreachable: Vec::new(),
+            cluster,
+            homes,
+        }
+    }
+
+    /// Publishes the next report. Call this every second.
+    pub(super) fn publish(&mut self, now: Instant) {
+        let mut report = self.tenants(now).unwrap_or_default();
+        self.update_unreachable();
+        report.unreachable.clone_from(&self.unreachable);
+        self.cluster.ring.set_report(&report);
+    }
+
+    fn tenants(&mut self, now: Instant) -> Option<NodeReport> {
+        let (homes, ring) = (self.homes.as_ref()?, &self.cluster.ring);
+        let elapsed = now.duration_since(std::mem::replace(&mut self.measured_at, now));
+        let measured = homes.measure(elapsed, self.cpus);
+        let mut others = Vec::clone(&ring.reports());
+        others.retain(|(id, _)| *id != ring.identity().id);
+        let (now_ms, _) = ring.own_clock();
+        let mut report =
+            self.balancer
+                .report(&measured, &others, &ring.view().placement(), (now, now_ms));
+        report.homes = homes.export_loads(&report.tenants);
+        Some(report)
+    }
+
+    fn update_unreachable(&mut self) {
+        // A generator that has just stopped fails once, before the ring knows it.
+        let failed = self.cluster.clients.unreachable();
+        let lasting: Vec<_> = failed
+            .iter()
+            .filter(|id| self.failed.contains(id))
+            .cloned()
+            .collect();
+        for generator in lasting.iter().filter(|id| !self.unreachable.contains(id)) {
+            tracing::warn!(
+                generator,
+                "cannot reach a generator that is alive in the ring, its spans go to other generators; check the \
+                 network between both nodes"
+            );
+        }
+        for generator in self.unreachable.iter().filter(|id| !lasting.contains(id)) {
+            tracing::info!(
+                generator,
+                "a generator is reachable again, or has left the ring"
+            );
+        }
+        (self.failed, self.unreachable) = (failed, lasting);
+    }
+}

@@ -1,0 +1,349 @@
+//! One writer for each tenant: leader election with a replicated state, for all tenants of a generator.
+//!
+//! The first generator in a tenant's order is its *home*. Only the home has its series and writes samples. Other
+//! generators that get its spans are *helpers*, and send increments to the home. At each collection the home
+//! copies its state to the next generator. A new home asks all generators for their copies and continues the
+//! newest. docs/home-protocol.md has the rules.
+//!
+//! This module does no I/O over the network and has no timers. Its caller reports the ring with
+//! [`Homes::tick`], sends the [`Call`]s, and passes on the calls of other generators.
+
+mod calls;
+mod cluster_view;
+mod increments;
+mod metrics;
+mod replication;
+mod shutdown;
+mod state_files;
+mod takeover;
+mod tenant_home;
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use model::{ClusterSeed, TenantId};
+use overrides::TenantConfig;
+use parking_lot::{Mutex, RwLock};
+use ring::{MeasuredTenant, ShardSettings, TenantReport};
+use telemetry::LogThrottle;
+
+pub use self::calls::Call;
+use self::calls::Outbox;
+pub use self::cluster_view::Observation;
+use self::cluster_view::{Awaited, ClusterView};
+pub use self::metrics::HomeMetrics;
+use self::tenant_home::{Step, TenantHome};
+use crate::generator::{Dependencies, Generator};
+use crate::instance::{HeldSamples, Instance};
+
+/// The CPU time of a push with its connection, relative to the time that the processors take.
+const PUSH_COST_FACTOR: f64 = 2.0;
+
+/// The least time between two equal warnings.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The identity of a generator in its cluster.
+#[derive(Clone, Debug)]
+pub struct ClusterIdentity {
+    /// Its id in the ring.
+    pub id: Arc<str>,
+    /// A number that increases with each start.
+    pub incarnation: u64,
+    /// The seed of the hashes by which generators recognize pushes.
+    pub seed: ClusterSeed,
+}
+
+/// A generator of a cluster, as the home or helper of its tenants. Clones share everything.
+///
+/// Methods block for as long as copying or restoring the series of a tenant takes.
+#[derive(Clone, Debug)]
+pub struct Homes {
+    generator: Generator,
+    state: Arc<HomeState>,
+}
+
+/// What a generator knows about the homes of tenants.
+#[derive(Debug)]
+pub(crate) struct HomeState {
+    identity: ClusterIdentity,
+    metrics: HomeMetrics,
+    outlet: Box<dyn Outlet>,
+    view: ArcSwap<ClusterView>,
+    started: Instant,
+    awaited: Mutex<Option<Awaited>>,
+    /// The other generators when this one began to stop. They may stop at the same time.
+    generators_before_stop: Mutex<Vec<String>>,
+    tenants: RwLock<BTreeMap<TenantId, Arc<Mutex<TenantHome>>>>,
+    /// The value of [`Tenants::changes`](crate::tenant_instances::Tenants::changes) at the last tick.
+    seen_instances: AtomicU64,
+    outbox: Outbox,
+    /// The last number of any increments or attempt.
+    sequence: AtomicU64,
+    /// Whether tenants may move although receivers do not have all their samples.
+    may_leave_samples: AtomicBool,
+    /// Whether the generator accepts no more pushes.
+    is_stopping: AtomicBool,
+    loss_log: LogThrottle,
+    unconfirmed_log: LogThrottle,
+    rejection_log: LogThrottle,
+    waiting_log: LogThrottle,
+}
+
+/// Where the samples of a home go: to its spool, or to the receiver of a simulation.
+trait Outlet: Debug + Send + Sync {
+    fn append(&self, tenant: &TenantId, instance: &Instance, samples: &HeldSamples);
+
+    /// Returns whether receivers have all samples.
+    fn is_delivered(&self, tenant: &TenantId, instance: &Instance) -> bool;
+}
+
+#[derive(Debug)]
+struct Spool;
+
+impl Homes {
+    /// Creates a generator for a cluster.
+    pub fn new(
+        dependencies: Dependencies,
+        identity: ClusterIdentity,
+        metrics: HomeMetrics,
+    ) -> Self {
+        Self::with_outlet(
+            dependencies,
+            identity,
+            metrics,
+            Box::new(Spool),
+            Instant::now(),
+        )
+    }
+
+    fn with_outlet(
+        dependencies: Dependencies,
+        identity: ClusterIdentity,
+        metrics: HomeMetrics,
+        outlet: Box<dyn Outlet>,
+        started: Instant,
+    ) -> Self {
+        let state = Arc::new(HomeState {
+            identity,
+            metrics,
+            outlet,
+            view: ArcSwap::default(),
+            started,
+            awaited: Mutex::default(),
+            generators_before_stop: Mutex::default(),
+            tenants: RwLock::default(),
+            seen_instances: AtomicU64::new(0),
+            outbox: Outbox::default(),
+            sequence: AtomicU64::new(0),
+            may_leave_samples: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
+            loss_log: LogThrottle::new(LOG_INTERVAL),
+            unconfirmed_log: LogThrottle::new(LOG_INTERVAL),
+            rejection_log: LogThrottle::new(LOG_INTERVAL),
+            waiting_log: LogThrottle::new(LOG_INTERVAL),
+        });
+        Self::of(
+            Generator::with_homes(dependencies, Some(Arc::clone(&state))),
+            state,
+        )
+    }
+
+    pub(crate) fn of(generator: Generator, state: Arc<HomeState>) -> Self {
+        Self { generator, state }
+    }
+
+    /// Returns the generator.
+    pub fn generator(&self) -> &Generator {
+        &self.generator
+    }
+
+    /// Does what is due for all tenants. Call this every 100 ms, from one thread.
+    pub fn tick(&self, observation: Observation, now: Instant) {
+        self.observe(observation, now);
+        let changes = self.generator.all_tenants().changes();
+        let have_instances_changed =
+            self.state.seen_instances.swap(changes, Ordering::Relaxed) != changes;
+        if have_instances_changed {
+            for tenant in self.generator.tenants() {
+                self.entry(&tenant);
+            }
+        }
+        let view = self.state.view.load_full();
+        let (mut homes, mut waiting, mut copy_bytes) = (0, 0, 0);
+        let mut example = None;
+        for (tenant, entry) in self.entries() {
+            // A large tenant keeps its lock for a whole collection, which must not delay the others.
+            let Some(mut entry) = entry.try_lock() else {
+                homes += usize::from(
+                    self.generator
+                        .instance(&tenant)
+                        .is_some_and(|it| it.is_home()),
+                );
+                continue;
+            };
+            if entry.is_removed {
+                continue;
+            }
+            if have_instances_changed || !entry.is_resting(&view, now) {
+                let mut step = Step::new(self, &tenant, &mut entry, now);
+                step.tick();
+                if step.has_waited_long() {
+                    waiting += 1;
+                    example.get_or_insert_with(|| tenant.clone());
+                }
+                if step.is_unused() {
+                    entry.is_removed = true;
+                    self.state.tenants.write().remove(&tenant);
+                }
+            }
+            homes += usize::from(entry.was_home);
+            copy_bytes += entry.copy_bytes();
+        }
+        self.state.metrics.set_tenants(homes, waiting, copy_bytes);
+        if let Some(tenant) = example.filter(|_| self.state.waiting_log.admit().is_some()) {
+            tracing::warn!(
+                tenants = waiting,
+                example = %tenant,
+                "no home takes the counts of some tenants, so they wait here; all live generators must reach \
+                 each other's internal gRPC port"
+            );
+        }
+    }
+
+    /// Collects a tenant if this is its home. The samples are sent once the next generator has a copy.
+    pub(crate) fn collect(&self, tenant: &TenantId, now: Instant) {
+        self.with_tenant(tenant, now, |step| step.collect());
+    }
+
+    /// Returns a snapshot of a tenant's series once the next generator has a copy of it. The channel closes if
+    /// this generator is not the home.
+    pub(crate) fn confirmed_series(
+        &self,
+        tenant: &TenantId,
+        now: Instant,
+    ) -> mpsc::Receiver<Bytes> {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        self.with_tenant(tenant, now, |step| step.add_scrape(sender));
+        receiver
+    }
+
+    /// Returns whether this generator has counts of a tenant that its home does not have yet.
+    pub(crate) fn has_counts(&self, tenant: &TenantId) -> bool {
+        let entry = self.state.tenants.read().get(tenant).cloned();
+        // A takeover holds the lock for long, and the caller must not block.
+        entry.is_some_and(|entry| entry.try_lock().is_none_or(|entry| entry.has_counts()))
+            || self
+                .generator
+                .instance(tenant)
+                .is_some_and(|it| it.has_increments())
+    }
+
+    /// Deletes the copy and the increments of a tenant that is being deleted.
+    pub(crate) fn forget(&self, tenant: &TenantId) {
+        let entry = self.state.tenants.read().get(tenant).cloned();
+        if let Some(entry) = entry {
+            entry.lock().forget();
+        }
+    }
+
+    /// Returns the load of tenants with pushes in the time `elapsed` since the last call.
+    pub fn measure(&self, elapsed: Duration, cpus: f64) -> Vec<MeasuredTenant> {
+        let capacity = elapsed.as_secs_f64().max(f64::EPSILON) * cpus;
+        let measured = self
+            .generator
+            .instances()
+            .into_iter()
+            .filter_map(|(id, instance)| {
+                let busy = Some(instance.take_busy_time()).filter(|busy| !busy.is_zero())?;
+                let config = instance.config();
+                Some(MeasuredTenant {
+                    id,
+                    load: (busy.as_secs_f64() * PUSH_COST_FACTOR / capacity).min(1.0),
+                    has_automatic_size: config.ring_size.is_none(),
+                    is_movable: config.home_generator.is_empty()
+                        && config.ring_size.is_none_or(|size| size == 1),
+                })
+            });
+        measured.collect()
+    }
+
+    /// Exports the load of large tenants as a metric. Returns the number of tenants whose home this is.
+    pub fn export_loads(&self, tenants: &[TenantReport]) -> u64 {
+        self.state.metrics.set_loads(tenants);
+        self.state.metrics.homes()
+    }
+
+    /// Runs an operation under the lock of a tenant.
+    fn with_tenant<T>(
+        &self,
+        tenant: &TenantId,
+        now: Instant,
+        run: impl FnOnce(&mut Step<'_>) -> T,
+    ) -> T {
+        loop {
+            let entry = self.entry(tenant);
+            let mut entry = entry.lock();
+            // A tick may have removed it while this thread waited.
+            if !entry.is_removed {
+                return run(&mut Step::new(self, tenant, &mut entry, now));
+            }
+        }
+    }
+
+    fn entry(&self, tenant: &TenantId) -> Arc<Mutex<TenantHome>> {
+        let known = self.state.tenants.read().get(tenant).cloned();
+        known.unwrap_or_else(|| {
+            Arc::clone(
+                self.state
+                    .tenants
+                    .write()
+                    .entry(tenant.clone())
+                    .or_default(),
+            )
+        })
+    }
+
+    fn entries(&self) -> Vec<(TenantId, Arc<Mutex<TenantHome>>)> {
+        let tenants = self.state.tenants.read();
+        tenants
+            .iter()
+            .map(|(id, entry)| (id.clone(), Arc::clone(entry)))
+            .collect()
+    }
+}
+
+impl HomeState {
+    pub(crate) fn seed(&self) -> ClusterSeed {
+        self.identity.seed
+    }
+
+    fn next_sequence(&self) -> u64 {
+        self.sequence.fetch_add(1, Ordering::Relaxed) + 1
+    }
+}
+
+impl Outlet for Spool {
+    fn append(&self, _: &TenantId, instance: &Instance, samples: &HeldSamples) {
+        instance.append(samples);
+    }
+
+    fn is_delivered(&self, _: &TenantId, instance: &Instance) -> bool {
+        instance.is_delivered()
+    }
+}
+
+/// Returns the settings of a tenant that decide which generators it uses.
+pub fn shard_settings(config: &TenantConfig) -> ShardSettings<'_> {
+    ShardSettings {
+        size: config.ring_size,
+        home: &config.home_generator,
+    }
+}
+
+#[cfg(test)]
+mod simulation;

@@ -1,0 +1,197 @@
+//! Metrics about homes and helpers, all named `generator_home_*`.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use parking_lot::Mutex;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use ring::TenantReport;
+use telemetry::MetricsRegistry;
+
+/// Metrics about homes and helpers. Clones share the same counters.
+#[derive(Clone, Debug, Default)]
+pub struct HomeMetrics {
+    tenants: Gauge,
+    waiting_tenants: Gauge,
+    copy_bytes: Gauge,
+    lacks_quorum: Gauge,
+    takeovers: Family<ByState, Counter>,
+    unconfirmed_collections: Counter,
+    spans_lost: Counter,
+    series_rejected: Counter,
+    tenant_load: Family<ByTenant, Gauge<f64, AtomicU64>>,
+    /// The tenants in `tenant_load`.
+    large_tenants: Arc<Mutex<Vec<ByTenant>>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByState {
+    state: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByTenant {
+    tenant: String,
+}
+
+impl HomeMetrics {
+    /// Creates the metrics and registers each under its full name.
+    pub fn register(registry: &mut MetricsRegistry) -> Self {
+        let metrics = Self::default();
+        let registry = registry.sub_registry_with_prefix("generator");
+        for (name, help, gauge) in [
+            (
+                "home_tenants",
+                "Tenants whose series this generator writes",
+                &metrics.tenants,
+            ),
+            (
+                "home_waiting_tenants",
+                "Tenants whose counts have waited on this generator for more than ten seconds, because no home takes them",
+                &metrics.waiting_tenants,
+            ),
+            (
+                "home_copy_bytes",
+                "Memory for copies of the states of other homes",
+                &metrics.copy_bytes,
+            ),
+            (
+                "home_lacks_quorum",
+                "Whether this generator writes no samples, because it reaches fewer than half of the nodes",
+                &metrics.lacks_quorum,
+            ),
+        ] {
+            registry.register(name, help, gauge.clone());
+        }
+        for (name, help, counter) in [
+            (
+                "home_unconfirmed_collections",
+                "Collections whose samples were sent although the next generator did not confirm their copy",
+                &metrics.unconfirmed_collections,
+            ),
+            (
+                "home_spans_lost",
+                "Counted spans that are in no series, because another generator took over while this one was out of reach",
+                &metrics.spans_lost,
+            ),
+            (
+                "home_series_rejected",
+                "Series in the increments of helpers that were rejected, because their settings have other metrics or buckets",
+                &metrics.series_rejected,
+            ),
+        ] {
+            registry.register(name, help, counter.clone());
+        }
+        registry.register(
+            "home_takeovers",
+            "Times that this generator became the home of a tenant, by whether it continued a state or found none",
+            metrics.takeovers.clone(),
+        );
+        registry.register(
+            "tenant_load",
+            "Estimated share of this generator's CPUs that a tenant uses; only for the 64 largest tenants in a cluster",
+            metrics.tenant_load.clone(),
+        );
+        metrics
+    }
+
+    pub(super) fn set_tenants(&self, homes: usize, waiting: usize, copy_bytes: usize) {
+        for (gauge, value) in [
+            (&self.tenants, homes),
+            (&self.waiting_tenants, waiting),
+            (&self.copy_bytes, copy_bytes),
+        ] {
+            gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
+        }
+    }
+
+    /// Returns the number of tenants whose home this generator was at the last tick.
+    pub(super) fn homes(&self) -> u64 {
+        self.tenants.get().unsigned_abs()
+    }
+
+    pub(super) fn set_quorum(&self, has_quorum: bool) {
+        self.lacks_quorum.set(i64::from(!has_quorum));
+    }
+
+    pub(super) fn taken_over(&self, has_state: bool) {
+        let state = if has_state { "continued" } else { "none" };
+        self.takeovers.get_or_create(&ByState { state }).inc();
+    }
+
+    pub(super) fn unconfirmed(&self) {
+        self.unconfirmed_collections.inc();
+    }
+
+    pub(super) fn lost(&self, spans: u64) {
+        self.spans_lost.inc_by(spans);
+    }
+
+    #[cfg(test)]
+    pub(super) fn spans_lost(&self) -> u64 {
+        self.spans_lost.get()
+    }
+
+    pub(super) fn rejected(&self, series: u64) {
+        self.series_rejected.inc_by(series);
+    }
+
+    pub(super) fn set_loads(&self, tenants: &[TenantReport]) {
+        let mut exported = self.large_tenants.lock();
+        for before in exported.drain(..) {
+            if tenants.iter().all(|tenant| tenant.id != before.tenant) {
+                self.tenant_load.remove(&before);
+            }
+        }
+        for tenant in tenants {
+            let labels = ByTenant {
+                tenant: tenant.id.clone(),
+            };
+            self.tenant_load.get_or_create(&labels).set(tenant.load);
+            exported.push(labels);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metrics_have_their_documented_names() {
+        let mut registry = telemetry::new_metrics_registry();
+        let metrics = HomeMetrics::register(&mut registry);
+        let tenant = |id: &str| TenantReport {
+            id: id.to_owned(),
+            load: 0.5,
+            ..TenantReport::default()
+        };
+        metrics.set_loads(&[tenant("before")]);
+        metrics.set_loads(&[tenant("acme")]);
+        metrics.set_tenants(1, 2, 3);
+        metrics.set_quorum(false);
+        metrics.unconfirmed();
+        metrics.lost(4);
+        metrics.rejected(5);
+        metrics.taken_over(true);
+        let text = telemetry::encode_metrics(&registry);
+        let lines = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("spanmill_generator_"));
+        let want = [
+            "home_tenants 1",
+            "home_waiting_tenants 2",
+            "home_copy_bytes 3",
+            "home_lacks_quorum 1",
+            "home_unconfirmed_collections_total 1",
+            "home_spans_lost_total 4",
+            "home_series_rejected_total 5",
+            "home_takeovers_total{state=\"continued\"} 1",
+            "tenant_load{tenant=\"acme\"} 0.5",
+        ];
+        assert_eq!(lines.collect::<Vec<_>>(), want);
+    }
+}

@@ -1,0 +1,108 @@
+//! A deterministic simulation of homes in virtual time.
+//!
+//! Generators are the production code. The network, gossip, distributors and the receiver are models. A seed
+//! selects what the operator does and what fails. `SPANMILL_SIMULATION_SEEDS=FIRST..END` selects the seeds.
+
+mod cluster;
+mod network;
+mod node;
+mod receiver;
+
+use std::ops::Range;
+
+use ring::{Member, MemberState, Role};
+
+use self::cluster::run;
+
+const SEEDS: Range<u64> = 0..500;
+
+/// A planted bug, by which the simulation is tested itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Bug {
+    /// Samples are sent although the copy never arrives.
+    SendsBeforeTheCopy,
+    /// A generator that is cut off takes itself for the whole cluster.
+    IgnoresTheQuorum,
+    /// A new home does not get the state.
+    StartsWithoutTheState,
+    /// The state lacks the time of the last sample.
+    ForgetsTheLastSampleTime,
+    /// The state lacks the sequence numbers of increments.
+    ForgetsAppliedIncrements,
+    /// The state lacks the hashes of pushes.
+    ForgetsRecentPushes,
+    /// A tenant moves while its samples wait for the receiver.
+    MovesBeforeDelivery,
+    /// Increments are confirmed by a generator that is not the home.
+    ConfirmsRejectedIncrements,
+    /// A generator does not wait for the others after all have stopped.
+    DoesNotWaitAfterARestart,
+}
+
+/// Returns an active generator.
+pub(super) fn member(number: usize) -> Member {
+    Member {
+        id: format!("node-{number}").into(),
+        incarnation: 1,
+        role: Role::Generator,
+        state: MemberState::Active,
+        zone: "".into(),
+        address: ([127, 0, 0, 1], 9095).into(),
+        token_seed: number as u64,
+        tokens: ring::tokens::TOKENS,
+        version: "".into(),
+        can_be_home: true,
+        is_alive: true,
+    }
+}
+
+fn seeds() -> Range<u64> {
+    let Ok(text) = std::env::var("SPANMILL_SIMULATION_SEEDS") else {
+        return SEEDS;
+    };
+    let (first, end) = text.split_once("..").unwrap_or(("0", &text));
+    first.parse().unwrap()..end.parse().unwrap()
+}
+
+#[test]
+fn every_tenant_has_one_writer_whatever_happens() {
+    let failed = seeds().filter_map(|seed| {
+        let outcome = run(seed, None);
+        let first = outcome.violations.first()?;
+        println!("seed {seed}: {first}\n  {}", outcome.log.join("\n  "));
+        Some(seed)
+    });
+    assert_eq!(failed.collect::<Vec<_>>(), [0_u64; 0]);
+}
+
+#[test]
+fn same_seed_is_the_same_simulation() {
+    for seed in 0..6 {
+        assert_eq!(run(seed, None), run(seed, None), "seed {seed}");
+    }
+}
+
+#[test]
+fn planted_bugs_are_found() {
+    for (bug, symptom) in [
+        (Bug::SendsBeforeTheCopy, "falls"),
+        (Bug::IgnoresTheQuorum, "falls"),
+        (Bug::StartsWithoutTheState, "falls"),
+        (Bug::ForgetsTheLastSampleTime, "out of order"),
+        (Bug::ForgetsAppliedIncrements, "twice"),
+        (Bug::ForgetsRecentPushes, "twice"),
+        (Bug::MovesBeforeDelivery, "out of order"),
+        (Bug::ConfirmsRejectedIncrements, "lost"),
+        (Bug::DoesNotWaitAfterARestart, "falls"),
+    ] {
+        let has_symptom = |seed: &u64| {
+            run(*seed, Some(bug))
+                .violations
+                .iter()
+                .any(|it| it.contains(symptom))
+        };
+        let found = { SEEDS }.find(has_symptom);
+        println!("{bug:?} is found with seed {found:?}");
+        assert!(found.is_some(), "{bug:?} is not found");
+    }
+}

@@ -1,0 +1,197 @@
+//! A simulated node: its process, its disk, and what it has heard of the others.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use model::{Clock, ClusterSeed};
+use overrides::{Overrides, Processor, Processors, TenantConfig};
+use ring::{Member, MemberState, Placement, Role};
+
+use super::receiver::Spool;
+use super::{Bug, member};
+use crate::homes::{ClusterIdentity, HomeMetrics, Homes, Observation};
+use crate::{ActivityMemory, Dependencies, GeneratorMetrics};
+
+/// The wall clock at the start, in milliseconds since the Unix epoch.
+const BEGIN_MS: u64 = 1_700_000_000_000;
+pub(super) const COLLECTION_INTERVAL_MS: u64 = 2_000;
+/// The time without a heartbeat after which a node is dead, and silent.
+pub(super) const DEAD_MS: u64 = 1_600;
+const SILENT_MS: u64 = 800;
+
+/// The ids of members, and whether they have tokens.
+type MemberIds = Vec<(Arc<str>, bool)>;
+
+thread_local! {
+    /// Placements by their members. Computing one takes longer than a whole run.
+    static PLACEMENTS: RefCell<BTreeMap<MemberIds, Placement>> = RefCell::default();
+}
+
+#[derive(Debug)]
+pub(super) struct Node {
+    pub(super) number: usize,
+    /// The milliseconds by which its clock is ahead.
+    pub(super) skew_ms: u64,
+    pub(super) directory: PathBuf,
+    pub(super) process: Option<Process>,
+    pub(super) is_frozen: bool,
+    pub(super) is_cut_off: bool,
+    pub(super) spool: Spool,
+    /// The metrics of all its processes.
+    pub(super) metrics: HomeMetrics,
+}
+
+#[derive(Debug)]
+pub(super) struct Process {
+    /// `None` for the distributor.
+    pub(super) homes: Option<Homes>,
+    pub(super) clock: Clock,
+    pub(super) member: Member,
+    /// Since when it is leaving, and since when it accepts no calls.
+    pub(super) leaving_ms: Option<u64>,
+    pub(super) closed_ms: Option<u64>,
+    pub(super) known: BTreeMap<usize, Heard>,
+    pub(super) placement: Arc<Placement>,
+}
+
+/// The last heartbeat of another node.
+#[derive(Debug)]
+pub(super) struct Heard {
+    member: Member,
+    at_ms: u64,
+    count: u32,
+}
+
+impl Node {
+    /// Starts a process. Node 0 is the distributor.
+    pub(super) fn start(&mut self, now_ms: u64, now: Instant, bug: Option<Bug>) {
+        let clock = Clock::manual(self.wall_ms(now_ms) * 1_000_000);
+        let member = Member {
+            incarnation: self.wall_ms(now_ms),
+            role: if self.number == 0 {
+                Role::Distributor
+            } else {
+                Role::Generator
+            },
+            ..member(self.number)
+        };
+        if bug == Some(Bug::DoesNotWaitAfterARestart) {
+            let _ = std::fs::remove_file(self.directory.join("generators"));
+        }
+        self.process = Some(Process {
+            homes: (self.number > 0).then(|| self.homes(&member, &clock, now)),
+            clock,
+            member,
+            leaving_ms: None,
+            closed_ms: None,
+            known: BTreeMap::new(),
+            placement: Arc::default(),
+        });
+    }
+
+    fn homes(&self, member: &Member, clock: &Clock, now: Instant) -> Homes {
+        let endpoint = serde_json::json!({"url": "http://receiver.invalid"});
+        let mut config = TenantConfig {
+            processors: Processors::from_iter([Processor::SpanMetricsCount]),
+            ingestion_time_range_slack: Duration::from_secs(3_600),
+            remote_write: [serde_json::from_value(endpoint).unwrap()].into(),
+            ..TenantConfig::default()
+        };
+        config.registry.collection_interval = Duration::from_millis(COLLECTION_INTERVAL_MS);
+        let dependencies = Dependencies {
+            overrides: Overrides::fixed(config),
+            remote_write: None,
+            metrics: GeneratorMetrics::default(),
+            clock: clock.clone(),
+            max_lanes: 1,
+            deduplicate_pushes: true,
+            instance_label: Arc::clone(&member.id),
+            state_dir: Some(self.directory.clone()),
+            retire_after: Duration::ZERO,
+            activity: ActivityMemory::default(),
+            span_store: None,
+        };
+        let identity = ClusterIdentity {
+            id: Arc::clone(&member.id),
+            incarnation: member.incarnation,
+            seed: ClusterSeed::from_text("cluster"),
+        };
+        let outlet = Box::new(self.spool.clone());
+        let homes = Homes::with_outlet(dependencies, identity, self.metrics.clone(), outlet, now);
+        homes.generator().restore().remove();
+        homes
+    }
+
+    pub(super) fn wall_ms(&self, now_ms: u64) -> u64 {
+        BEGIN_MS + self.skew_ms + now_ms
+    }
+
+    /// Returns its process, unless that is frozen.
+    pub(super) fn running(&self) -> Option<&Process> {
+        self.process.as_ref().filter(|_| !self.is_frozen)
+    }
+
+    /// Returns its generator, if that accepts pushes.
+    pub(super) fn accepting(&self) -> Option<&Homes> {
+        self.running()
+            .filter(|it| it.member.state == MemberState::Active)?
+            .homes
+            .as_ref()
+    }
+}
+
+impl Process {
+    /// Records a heartbeat of another node. `is_alive` is false if it is only passed on from an earlier time.
+    pub(super) fn hear(&mut self, number: usize, member: &Member, now_ms: u64, is_alive: bool) {
+        let before = self
+            .known
+            .get(&number)
+            .filter(|it| it.member.incarnation == member.incarnation);
+        if is_alive || before.is_none() {
+            let count = before.map_or(0, |it| it.count) + u32::from(is_alive);
+            let member = member.clone();
+            self.known.insert(
+                number,
+                Heard {
+                    member,
+                    at_ms: now_ms,
+                    count,
+                },
+            );
+        }
+    }
+
+    /// Returns the ring as it sees it.
+    pub(super) fn observe(&mut self, now_ms: u64, bug: Option<Bug>) -> Observation {
+        let others = self.known.values().map(|heard| Member {
+            is_alive: heard.count > 2 && now_ms - heard.at_ms <= DEAD_MS,
+            ..heard.member.clone()
+        });
+        let mut members: Vec<_> = others.chain([self.member.clone()]).collect();
+        members.retain(|member| member.is_alive || bug != Some(Bug::IgnoresTheQuorum));
+        members.sort_by(|a, b| a.id.cmp(&b.id));
+        if self.placement.members() != members {
+            let key = members
+                .iter()
+                .map(|it| (Arc::clone(&it.id), it.owns_tokens()))
+                .collect();
+            self.placement = Arc::new(PLACEMENTS.with_borrow_mut(|known| {
+                known
+                    .entry(key)
+                    .or_insert_with(|| Placement::new(members.clone()))
+                    .with(members)
+            }));
+        }
+        let silent = self
+            .known
+            .values()
+            .filter(|heard| now_ms - heard.at_ms > SILENT_MS);
+        Observation {
+            placement: Arc::clone(&self.placement),
+            silent: silent.map(|heard| Arc::clone(&heard.member.id)).collect(),
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! Saves what no other generator has taken at a planned stop, and restores it. See docs/formats.md.
+//!
+//! A restored state is only a copy. It continues if the takeover finds no newer one.
+
+use std::fs;
+use std::io::{self, Read, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use bytes::Bytes;
+use lifecycle::run_in_parallel;
+use model::TenantId;
+use prost::Message as _;
+use proto::cluster::SavedHome;
+use registry::{RestoreError, Snapshot};
+use telemetry::error_chain;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Homes;
+use super::cluster_view::Awaited;
+use super::tenant_home::Step;
+use crate::generator::log_waiting_spans;
+use crate::state_dir::{LoadError, SaveError, StateDir, StateFile, TenantDir};
+use crate::state_persistence::{CONCURRENT_SAVES, log_not_saved, save_edges};
+
+/// The first bytes of the file `home`. Its version, a checksum and a [`SavedHome`] follow.
+const MAGIC: &[u8; 8] = b"spanhome";
+const VERSION: u32 = 1;
+
+/// The name of the file with the time of the stop, and the other generators at that time, one on each line.
+const GENERATORS_FILE: &str = "generators";
+
+impl Homes {
+    /// Saves the states and increments that no other generator has, and the spans that wait for their
+    /// counterpart. Call this after [`stop`](Self::stop), when ticks have ended.
+    pub fn save(&self, now: Instant) {
+        let Some(state_dir) = self.generator.state_dir() else {
+            return;
+        };
+        let saved = AtomicU64::new(0);
+        run_in_parallel(CONCURRENT_SAVES, self.entries(), |(tenant, _)| {
+            match self.with_tenant(&tenant, now, |step| step.save(&state_dir.of(&tenant))) {
+                Ok(is_saved) => _ = saved.fetch_add(is_saved.into(), Ordering::Relaxed),
+                Err(error) => log_not_saved(&tenant, &error),
+            }
+        });
+        if let Err(error) = self
+            .save_generators(state_dir)
+            .and_then(|()| state_dir.sync())
+        {
+            let (path, error) = (state_dir.path().display(), error_chain(&error));
+            tracing::warn!(%path, %error, "cannot write to the state directory; if all generators stop, counters may restart from 0");
+        }
+        if let tenants @ 1.. = saved.into_inner() {
+            tracing::info!(tenants, "series saved for the next start");
+        }
+    }
+
+    /// Counts and logs what is lost because this generator stops for good. Call it instead of [`save`](Self::save).
+    pub fn discard(&self, now: Instant) {
+        for (tenant, _) in self.entries() {
+            self.with_tenant(&tenant, now, |step| {
+                step.take_increments();
+                let unconfirmed = step.entry.as_helper.unconfirmed.iter();
+                if let spans @ 1.. = unconfirmed.map(|it| it.spans).sum::<u64>() {
+                    self.state.metrics.lost(spans);
+                    tracing::error!(%tenant, spans, "no home has taken the last counts of this generator; they are lost");
+                }
+                step.instance.iter().for_each(|it| log_waiting_spans(&tenant, it, false));
+            });
+        }
+    }
+
+    fn save_generators(&self, state_dir: &StateDir) -> io::Result<()> {
+        let mut text = self.generator.clock().corrected_millis().to_string();
+        for id in &*self.state.generators_before_stop.lock() {
+            text = text + "\n" + id;
+        }
+        fs::create_dir_all(state_dir.path())?;
+        fs::write(state_dir.path().join(GENERATORS_FILE), text)
+    }
+
+    /// Reads and deletes the list of the other generators at the last stop.
+    pub(crate) fn restore_awaited_generators(&self, state_dir: &StateDir) {
+        let path = state_dir.path().join(GENERATORS_FILE);
+        let Ok(text) = fs::read_to_string(&path) else {
+            return;
+        };
+        // A file that stays only makes the next start wait.
+        let _ = fs::remove_file(path);
+        let mut lines = text.lines();
+        *self.state.awaited.lock() = Some(Awaited {
+            stopped_ms: lines.next().and_then(|line| line.parse().ok()).unwrap_or(0),
+            generators: lines.map(str::to_owned).collect(),
+            since: None,
+        });
+    }
+
+    /// Restores the file `home` of a directory, and returns its tenant; `None` if there is no such file.
+    ///
+    /// # Errors
+    ///
+    /// [`LoadError`]. Then nothing was restored.
+    pub(crate) fn restore(&self, directory: &TenantDir) -> Result<Option<TenantId>, LoadError> {
+        let Some(file) = directory.open(StateFile::Home)? else {
+            return Ok(None);
+        };
+        let (tenant, saved) =
+            read(file).map_err(|error| directory.cannot_restore(StateFile::Home, error))?;
+        directory.is_of(&tenant)?;
+        if self.generator.all_tenants().is_being_deleted(&tenant) {
+            return Ok(None);
+        }
+        if let Some(Ok(snapshot)) = saved
+            .state
+            .as_ref()
+            .map(|state| Snapshot::open(&state.registry[..]))
+        {
+            self.generator
+                .clock()
+                .recheck_if_far_from(snapshot.header().saved_ms);
+        }
+        self.with_tenant(&tenant, self.state.started, |step| {
+            step.entry.as_helper.unconfirmed = saved.increments.into();
+            if let Some(state) = saved.state {
+                step.store_copy(state, None, 0);
+            }
+        });
+        Ok(Some(tenant))
+    }
+}
+
+impl Step<'_> {
+    /// Saves the tenant. Returns whether there was anything to save.
+    fn save(&mut self, directory: &TenantDir) -> Result<bool, SaveError> {
+        if self.entry.as_home.has_ended {
+            self.instance
+                .iter()
+                .for_each(|it| log_waiting_spans(self.tenant, it, false));
+            return Ok(false);
+        }
+        self.step_down();
+        self.take_increments();
+        // The copy of another home would be outdated at the next start.
+        let own = self.entry.copy.take().filter(|copy| copy.source.is_none());
+        let saved = SavedHome {
+            tenant: self.tenant.to_string(),
+            state: own.map(|copy| copy.state),
+            increments: std::mem::take(&mut self.entry.as_helper.unconfirmed).into(),
+        };
+        let with_edges = self
+            .instance
+            .as_ref()
+            .filter(|instance| instance.has_edges());
+        if saved.state.is_none() && saved.increments.is_empty() && with_edges.is_none() {
+            return Ok(false);
+        }
+        directory.save(StateFile::Home, |out| write(&saved, out).map(Some))?;
+        with_edges.map_or(Ok(()), |instance| save_edges(directory, instance))?;
+        Ok(true)
+    }
+}
+
+fn write(saved: &SavedHome, mut out: impl Write) -> io::Result<()> {
+    let message = saved.encode_to_vec();
+    out.write_all(MAGIC)?;
+    out.write_all(&VERSION.to_le_bytes())?;
+    out.write_all(&xxh3_64(&message).to_le_bytes())?;
+    out.write_all(&message)?;
+    out.flush()
+}
+
+fn read(mut input: impl Read) -> Result<(TenantId, SavedHome), RestoreError> {
+    let mut bytes = Vec::new();
+    input.read_to_end(&mut bytes).map_err(RestoreError::Read)?;
+    let bytes = Bytes::from(bytes);
+    let rest = bytes.strip_prefix(MAGIC).ok_or(RestoreError::Foreign)?;
+    let truncated = || RestoreError::damaged("it is truncated");
+    let (version, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
+    let version = u32::from_le_bytes(*version);
+    if version != VERSION {
+        return Err(RestoreError::Version { version });
+    }
+    let (checksum, message) = rest.split_first_chunk().ok_or_else(truncated)?;
+    if u64::from_le_bytes(*checksum) != xxh3_64(message) {
+        return Err(RestoreError::damaged("its checksum is wrong"));
+    }
+    let saved = SavedHome::decode(bytes.slice_ref(message));
+    let saved = saved.map_err(|_| RestoreError::damaged("its message cannot be read"))?;
+    let tenant = TenantId::parse(&saved.tenant)
+        .map_err(|_| RestoreError::damaged("its tenant id is invalid"))?;
+    Ok((tenant, saved))
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::cluster::{
+        AppliedIncrements, ExternalLabels, Increments, StateVersion, TenantState,
+    };
+
+    use super::*;
+
+    fn saved() -> SavedHome {
+        let (source, incarnation) = ("g-1".to_owned(), 5);
+        SavedHome {
+            tenant: "acme".to_owned(),
+            state: Some(TenantState {
+                version: Some(StateVersion { term: 1, number: 2 }),
+                registry: "series".into(),
+                applied: vec![AppliedIncrements {
+                    source: source.clone(),
+                    incarnation,
+                    sequence: 3,
+                    applied_ms: 4,
+                }],
+                pushes: "pushes".into(),
+                labels: Some(ExternalLabels {
+                    names: vec!["a".to_owned()],
+                    values: vec!["b".to_owned()],
+                }),
+            }),
+            increments: vec![Increments {
+                source,
+                incarnation,
+                sequence: 6,
+                spans: 7,
+                registry: "counts".into(),
+            }],
+        }
+    }
+
+    #[test]
+    fn every_version_of_the_file_is_read() {
+        let mut written = Vec::new();
+        write(&saved(), &mut written).unwrap();
+        let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "home");
+        format.check(VERSION.into(), &written).unwrap();
+        for (version, kept) in format.kept().unwrap() {
+            assert_eq!(read(&kept[..]).unwrap().1, saved(), "{version}");
+        }
+    }
+
+    #[test]
+    fn changed_or_missing_bytes_are_noticed() {
+        let mut written = Vec::new();
+        write(&saved(), &mut written).unwrap();
+        for place in 0..written.len() {
+            let mut changed = written.clone();
+            changed[place] ^= 1;
+            assert!(
+                read(&changed[..]).is_err() && read(&written[..place]).is_err(),
+                "{place}"
+            );
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The report of a node: its large tenants, and the generators that it cannot reach.
+//!
+//! Nodes gossip their reports. Each node derives the same [`Assignments`] from them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The sizes and homes of large tenants, by tenant id.
+pub type Assignments = BTreeMap<String, Assignment>;
+
+/// What a node reports about its work.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeReport {
+    /// The number of tenants whose home it is.
+    pub homes: u64,
+    /// The share of its CPUs that all tenants use together.
+    pub load: f64,
+    /// Its largest tenants.
+    pub tenants: Vec<TenantReport>,
+    /// The ids of live generators to which it cannot push spans.
+    pub unreachable: Vec<String>,
+}
+
+/// What a generator reports about a large tenant.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TenantReport {
+    /// The id of the tenant.
+    pub id: String,
+    /// The share of the generator's CPUs that the tenant uses.
+    pub load: f64,
+    /// The number of generators that the tenant needs.
+    pub size: usize,
+    /// The home that was chosen for balance, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<HomeChoice>,
+}
+
+/// The choice of a tenant's home. The latest one applies.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct HomeChoice {
+    /// The time of the choice, in milliseconds since the Unix epoch.
+    pub chosen_ms: i64,
+    /// The id of the generator.
+    pub generator: String,
+}
+
+/// The size and home of a tenant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    /// The number of its generators, at least 1.
+    pub size: usize,
+    /// The generator that comes first in its order; `None` if the hash decides.
+    pub home: Option<HomeChoice>,
+}
+
+impl NodeReport {
+    /// Returns the assignments that follow from the reports of all live nodes: for each tenant the largest size
+    /// and the latest choice. Tenants with one generator and no choice are left out.
+    pub fn assignments<'a>(reports: impl IntoIterator<Item = &'a Self>) -> Assignments {
+        let mut assignments = Assignments::new();
+        let tenants = reports.into_iter().flat_map(|report| &report.tenants);
+        for tenant in tenants.filter(|tenant| tenant.size > 1 || tenant.home.is_some()) {
+            let assignment = assignments.entry(tenant.id.clone()).or_insert(Assignment {
+                size: 1,
+                home: None,
+            });
+            assignment.size = assignment.size.max(tenant.size);
+            assignment.home = assignment.home.take().max(tenant.home.clone());
+        }
+        assignments
+    }
+
+    /// Returns the load of each reported tenant in the whole cluster, in generators, largest first.
+    pub fn tenant_loads<'a>(reports: impl IntoIterator<Item = &'a Self>) -> Vec<(&'a str, f64)> {
+        let mut loads = BTreeMap::<&str, f64>::new();
+        for tenant in reports.into_iter().flat_map(|report| &report.tenants) {
+            *loads.entry(&tenant.id).or_default() += tenant.load;
+        }
+        let mut loads: Vec<_> = loads.into_iter().collect();
+        loads.sort_by(|a, b| b.1.total_cmp(&a.1));
+        loads
+    }
+}

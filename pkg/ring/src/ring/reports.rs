@@ -1,0 +1,62 @@
+//! Publishes the report of this node, and derives the assignments of tenants from all reports.
+
+use std::sync::Arc;
+
+use super::{Ring, Shared};
+use crate::gossip::MemberStatus;
+use crate::node_report::NodeReport;
+
+/// The report of this node, and those of all live nodes.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    /// This node's report as JSON; `None` before the first one.
+    own: Option<Arc<str>>,
+    /// The ids of the nodes, each with the JSON of its report.
+    texts: Vec<(Arc<str>, Arc<str>)>,
+    parsed: Arc<Vec<(Arc<str>, NodeReport)>>,
+}
+
+impl Reports {
+    pub(super) fn own(&self) -> Arc<str> {
+        self.own.clone().unwrap_or_else(|| "{}".into())
+    }
+}
+
+impl Ring {
+    /// Publishes the report of this node.
+    pub fn set_report(&self, report: &NodeReport) {
+        // Serializing a struct of numbers and texts cannot fail.
+        self.0.reports.lock().own = serde_json::to_string(report).ok().map(Arc::from);
+    }
+
+    /// Returns the ids and reports of all live nodes, this one included.
+    pub fn reports(&self) -> Arc<Vec<(Arc<str>, NodeReport)>> {
+        Arc::clone(&self.0.reports.lock().parsed)
+    }
+}
+
+impl Shared {
+    /// Updates the assignments of the placement if a report has changed.
+    pub(super) fn update_assignments(&self, members: &[MemberStatus]) {
+        let alive = members.iter().filter(|status| status.member.is_alive);
+        let texts: Vec<_> = alive
+            .map(|status| (status.member.id.clone(), status.report.clone()))
+            .collect();
+        let mut reports = self.reports.lock();
+        if reports.texts == texts {
+            return;
+        }
+        let parsed = texts.iter().filter_map(|(id, text)| {
+            let report: NodeReport = serde_json::from_str(text).ok()?;
+            Some((id.clone(), report))
+        });
+        reports.parsed = Arc::new(parsed.collect());
+        reports.texts = texts;
+        let assignments = NodeReport::assignments(reports.parsed.iter().map(|(_, it)| it));
+        drop(reports);
+        let placement = self.view.placement();
+        if *placement.assignments() != assignments {
+            self.view.replace(placement.with_assignments(assignments));
+        }
+    }
+}
