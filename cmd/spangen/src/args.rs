@@ -26,6 +26,11 @@ pub(crate) struct Args {
     #[arg(long, help_heading = "Server")]
     pub(crate) gzip: bool,
 
+    /// Send gRPC requests in HTTP/2 frames of at most this size. Clients in Go, such as the Collector, use 16384
+    /// [default: as large as the server allows]
+    #[arg(long, value_name = "BYTES", help_heading = "Server")]
+    pub(crate) frame_size: Option<std::num::NonZeroUsize>,
+
     /// Distribute requests over N tenants: tenant-0001, tenant-0002 and so on
     #[arg(
         long,

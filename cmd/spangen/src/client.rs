@@ -10,6 +10,7 @@ use crate::request_template::{Template, TemplateValues};
 
 mod otlp_grpc;
 mod otlp_http;
+mod small_frames;
 
 pub(crate) use otlp_grpc::{Grpc, Method};
 pub(crate) use otlp_http::Http;

@@ -170,7 +170,10 @@ async fn check_endpoint(url: &str, protocol: Protocol) -> anyhow::Result<()> {
 }
 
 fn clients(args: &Args, url: &str) -> anyhow::Result<Vec<Client>> {
-    let grpc = |method| Grpc::new(url, method, args.gzip).map(Client::Grpc);
+    let grpc = |method| {
+        Grpc::new(url, method, args.gzip)
+            .map(|it| Client::Grpc(it.with_frame_size(args.frame_size)))
+    };
     let mut clients = Vec::new();
     for _ in 0..args.connections.max(1) {
         clients.push(match args.protocol {

@@ -98,7 +98,40 @@ async fn cpu(args: &Args, table: &mut Table) -> anyhow::Result<()> {
     let both = cpu_of(args, &both, "<= 1.2", "11.5", table).await?;
     let more = format!("{:.2} us", both - alone);
     table.row("service graphs, a span more", more, "<= 0.3 us", "3.5 us");
+    for (name, tenants, shape) in [
+        ("frames of 16 KiB", None, "--frame-size=16384"),
+        ("requests of 10 spans, 200 tenants", Some(200), "--batch=10"),
+    ] {
+        let cpu = cpu_of_shape(args, tenants, shape).await?;
+        let cpu = format!("{cpu:.3}, {:.2} times", cpu / alone);
+        table.row(&format!("CPU s per million spans: {name}"), cpu, "", "");
+    }
     Ok(())
+}
+
+/// Returns the CPU seconds for a million spans with span metrics. `shape` is an argument of spangen.
+async fn cpu_of_shape(args: &Args, tenants: Option<u32>, shape: &str) -> anyhow::Result<f64> {
+    progress(&format!("cpu, {shape}"));
+    let sink = CountingReceiver::start().await?;
+    let mut setup = setup(args, None, &sink);
+    setup.multitenancy = tenants.is_some();
+    let subject = MeasuredSpanmill::start(&setup).await?;
+    let endpoint = subject.otlp();
+    let load = |duration| SpangenRun {
+        binary: &args.spangen,
+        endpoint: &endpoint,
+        series: REFERENCE_SERIES / u64::from(tenants.unwrap_or(1)),
+        churn: 1.0,
+        rate: None,
+        in_flight: 8,
+        tenants,
+        duration,
+        latency_log: None,
+    };
+    load(QUIET).run_with(&[shape]).await?;
+    let before = subject.usage()?.cpu;
+    let outcome = load(args.duration).run_with(&[shape]).await?;
+    Ok((subject.usage()?.cpu - before).as_secs_f64() / outcome.accepted as f64 * 1e6)
 }
 
 /// Does the same with these processors. Returns the CPU seconds for a million spans.

@@ -51,6 +51,15 @@ impl SpangenRun<'_> {
     ///
     /// If it cannot be started, fails, or no span is accepted.
     pub(crate) async fn run(&self) -> anyhow::Result<Outcome> {
+        self.run_with(&[]).await
+    }
+
+    /// Does the same with more arguments.
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Self::run).
+    pub(crate) async fn run_with(&self, more: &[&str]) -> anyhow::Result<Outcome> {
         /// Time in addition to the duration, for generating templates and waiting for the last
         /// responses.
         const MARGIN: Duration = Duration::from_secs(60);
@@ -66,6 +75,7 @@ impl SpangenRun<'_> {
             .arg(format!("--rate={rate}"))
             .arg(format!("--in-flight={}", self.in_flight))
             .arg(format!("--duration={}ms", self.duration.as_millis()))
+            .args(more)
             .stdin(Stdio::null())
             .stderr(Stdio::inherit())
             .kill_on_drop(true);

@@ -2,21 +2,24 @@
 //! without a copy.
 
 use std::error::Error as _;
+use std::num::NonZeroUsize;
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use prost::Message as _;
 use server::grpc::BytesCodec;
 use tonic::codec::{BufferSettings, Codec, CompressionEncoding, EncodeBuf, Encoder};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 use tonic::{Code, ConnectError, Status};
 
+use super::small_frames::FramedChannel;
 use super::{Outcome, Payload, RpcStatus, TENANT_HEADER, accepted, chain};
 
 /// An HTTP/2 connection to a server.
 #[derive(Clone, Debug)]
 pub(crate) struct Grpc {
-    inner: tonic::client::Grpc<Channel>,
+    channel: FramedChannel,
+    gzip: bool,
     path: PathAndQuery,
 }
 
@@ -51,18 +54,24 @@ impl Grpc {
             .max_frame_size(FRAME)
             .tcp_nodelay(true)
             .connect_lazy();
-        let mut inner = tonic::client::Grpc::new(channel);
-        if gzip {
-            inner = inner.send_compressed(CompressionEncoding::Gzip);
-        }
         Ok(Self {
-            inner,
+            channel: FramedChannel(channel, None),
+            gzip,
             path: method.path(),
         })
     }
 
+    /// Limits the size of frames, in bytes.
+    pub(crate) fn with_frame_size(mut self, size: Option<NonZeroUsize>) -> Self {
+        self.channel.1 = size;
+        self
+    }
+
     pub(super) async fn send(&self, payload: &Payload) -> Outcome {
-        let mut inner = self.inner.clone();
+        let mut inner = tonic::client::Grpc::new(self.channel.clone());
+        if self.gzip {
+            inner = inner.send_compressed(CompressionEncoding::Gzip);
+        }
         if let Err(problem) = inner.ready().await {
             return Outcome::Retry {
                 after: None,
