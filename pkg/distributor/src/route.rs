@@ -289,8 +289,13 @@ impl<'a> PushRouter<'a> {
         let home = only
             .filter(|_| excluded.is_empty())
             .or_else(|| shard.homes().first().copied());
+        let mut of_all = only;
         let plan = SplitPlan::new(&unrouted.request, |trace_id| {
-            let owner = only.or_else(|| shard.owner(self.tokens.of(trace_id)));
+            let owner = of_all.or_else(|| shard.owner(self.tokens.of(trace_id)));
+            if shard.takes_any_span() {
+                // The first trace decides for the whole request, so a retry goes to the same generator.
+                of_all = owner;
+            }
             owner.map(|MemberIndex(index)| index)
         })?;
         let Some(split) = self.split(&unrouted.request, &plan, counts, state)? else {

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use model::{ClusterSeed, TenantId};
-use overrides::TenantConfig;
+use overrides::{Processor, TenantConfig};
 use parking_lot::{Mutex, RwLock};
 use ring::{MeasuredTenant, ShardSettings, TenantReport};
 use telemetry::LogThrottle;
@@ -267,6 +267,9 @@ impl Homes {
                     has_automatic_size: config.ring_size.is_none(),
                     is_movable: config.home_generator.is_empty()
                         && config.ring_size.is_none_or(|size| size == 1),
+                    needs_traces: [Processor::ServiceGraphs, Processor::LocalBlocks]
+                        .into_iter()
+                        .any(|it| config.processors.contains(it)),
                 })
             });
         measured.collect()

@@ -51,6 +51,8 @@ pub struct MeasuredTenant {
     pub has_automatic_size: bool,
     /// Whether its settings allow the cluster to choose its home, and to send all its spans there.
     pub is_movable: bool,
+    /// Whether its processors need all spans of a trace.
+    pub needs_traces: bool,
 }
 
 /// Makes the reports of one generator.
@@ -77,6 +79,7 @@ struct LargeTenant {
     home: Option<HomeChoice>,
     is_fixed_in_size: bool,
     is_movable: bool,
+    needs_traces: bool,
 }
 
 impl Balancer {
@@ -142,6 +145,7 @@ impl Balancer {
                 tenant.load += measured.load / 2.0;
                 tenant.is_fixed_in_size = !measured.has_automatic_size;
                 tenant.is_movable = measured.is_movable;
+                tenant.needs_traces = measured.needs_traces;
             }
         }
     }
@@ -189,6 +193,8 @@ impl Balancer {
             load: rounded(tenant.load),
             size: tenant.size,
             home: tenant.home.clone(),
+            // For a tenant with one generator, this would only change the assignments more often.
+            takes_any_span: !tenant.needs_traces && (tenant.is_fixed_in_size || tenant.size > 1),
         });
         let mut tenants: Vec<_> = tenants.collect();
         tenants.sort_by(|a, b| b.size.cmp(&a.size).then(b.load.total_cmp(&a.load)));

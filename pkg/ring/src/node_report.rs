@@ -36,6 +36,8 @@ pub struct TenantReport {
     /// The home that was chosen for balance, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home: Option<HomeChoice>,
+    /// Whether the tenant may have several generators, and its processors here work without complete traces.
+    pub takes_any_span: bool,
 }
 
 /// The choice of a tenant's home. The latest one applies.
@@ -54,22 +56,28 @@ pub struct Assignment {
     pub size: usize,
     /// The generator that comes first in its order; `None` if the hash decides.
     pub home: Option<HomeChoice>,
+    /// Whether any of its generators can take any span, so that requests need not be split.
+    pub takes_any_span: bool,
 }
 
 impl NodeReport {
     /// Returns the assignments that follow from the reports of all live nodes: for each tenant the largest size
-    /// and the latest choice. Tenants with one generator and no choice are left out.
+    /// and the latest choice. Tenants for which nothing follows are left out.
+    ///
+    /// The generators say whether a tenant needs complete traces, because distributors may not have its settings.
     pub fn assignments<'a>(reports: impl IntoIterator<Item = &'a Self>) -> Assignments {
         let mut assignments = Assignments::new();
-        let tenants = reports.into_iter().flat_map(|report| &report.tenants);
-        for tenant in tenants.filter(|tenant| tenant.size > 1 || tenant.home.is_some()) {
+        for tenant in reports.into_iter().flat_map(|report| &report.tenants) {
             let assignment = assignments.entry(tenant.id.clone()).or_insert(Assignment {
                 size: 1,
                 home: None,
+                takes_any_span: true,
             });
             assignment.size = assignment.size.max(tenant.size);
             assignment.home = assignment.home.take().max(tenant.home.clone());
+            assignment.takes_any_span &= tenant.takes_any_span;
         }
+        assignments.retain(|_, it| it.size > 1 || it.home.is_some() || it.takes_any_span);
         assignments
     }
 

@@ -34,6 +34,7 @@ pub struct Shard {
     /// Members of the placement that are excluded.
     without: Vec<MemberIndex>,
     chosen: Chosen,
+    takes_any_span: bool,
 }
 
 impl Shard {
@@ -51,12 +52,16 @@ impl Shard {
     /// [assignment](Placement::assignments) applies, and without one the tenant has one generator.
     pub fn of(placement: Arc<Placement>, tenant: &TenantId, settings: ShardSettings<'_>) -> Self {
         let assigned = placement.assignments().get(tenant.as_str());
-        let mut members = placement.members().iter();
+        let has_earlier_version = placement
+            .members()
+            .iter()
+            .any(|it| it.is_alive && !it.can_be_home);
+        let takes_any_span = !has_earlier_version && assigned.is_some_and(|it| it.takes_any_span);
         let size = match settings.size {
             Some(size) => usize::try_from(size).unwrap_or(usize::MAX),
             // Distributors of a version without homes use all generators, and all nodes must send both sides of a
             // call to the same one.
-            None if members.any(|member| member.is_alive && !member.can_be_home) => 0,
+            None if has_earlier_version => 0,
             None => assigned.map_or(1, |assigned| assigned.size),
         };
         let first = match settings.home {
@@ -64,7 +69,10 @@ impl Shard {
             _ => None,
         };
         let first = placement.index_of(first.map_or(settings.home, |choice| &choice.generator));
-        Self::with_first(placement, tenant, size, first)
+        Self {
+            takes_any_span,
+            ..Self::with_first(placement, tenant, size, first)
+        }
     }
 
     fn with_first(
@@ -81,6 +89,7 @@ impl Shard {
             preference,
             size,
             without: Vec::new(),
+            takes_any_span: false,
         }
     }
 
@@ -106,6 +115,11 @@ impl Shard {
     pub fn members(&self) -> impl Iterator<Item = MemberIndex> + '_ {
         let all = self.placement.candidates().all();
         all.filter(|index| self.chosen.has(*index))
+    }
+
+    /// Returns whether the spans of a trace may go to different generators.
+    pub fn takes_any_span(&self) -> bool {
+        self.takes_any_span
     }
 
     /// Returns the generator that owns all tokens, if there is one.

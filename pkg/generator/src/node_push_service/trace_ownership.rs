@@ -146,7 +146,7 @@ impl OwnershipCheck {
             }
             false
         };
-        every_trace(&push.request, is_ours)
+        shard.takes_any_span() || every_trace(&push.request, is_ours)
     }
 }
 

@@ -12,6 +12,8 @@ struct Cluster {
     now: (Instant, i64),
     /// The number of changes of the assignments.
     changes: u64,
+    /// The generators on which tenants need complete traces.
+    with_traces: Vec<u16>,
 }
 
 impl Cluster {
@@ -28,6 +30,7 @@ impl Cluster {
             tenants: loads.into_iter().enumerate().map(tenant).collect(),
             now: (now, 0),
             changes: 0,
+            with_traces: Vec::new(),
         }
     }
 
@@ -46,6 +49,7 @@ impl Cluster {
                     load: (load / members.len() as f64).min(1.0),
                     has_automatic_size: true,
                     is_movable: true,
+                    needs_traces: self.with_traces.contains(&member.0),
                 });
             }
         }
@@ -120,6 +124,18 @@ fn size_stays_when_the_generator_that_chose_it_restarts() {
     cluster.balancers[home] = Balancer::new(cluster.balancers[home].id.clone(), cluster.now.0);
     cluster.run(60);
     assert_eq!((cluster.size(), cluster.changes), (2, 1));
+}
+
+#[test]
+fn requests_of_a_large_tenant_are_split_as_soon_as_one_generator_needs_traces() {
+    let mut cluster = Cluster::new(3, [2.0]);
+    let takes_any_span = |cluster: &Cluster| cluster.shard(&cluster.tenants[0].0).takes_any_span();
+    assert!(!takes_any_span(&cluster));
+    cluster.run(5);
+    assert!(takes_any_span(&cluster));
+    cluster.with_traces.push(1);
+    cluster.run(1);
+    assert!(!takes_any_span(&cluster));
 }
 
 /// Returns the mean imbalance of twelve generators by hashing alone and after balancing, for several sets of tenant ids.

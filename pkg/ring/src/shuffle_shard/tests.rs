@@ -134,6 +134,7 @@ fn tenant_without_settings_sends_everything_to_its_home() {
 #[test]
 fn settings_take_precedence_over_the_assignment() {
     let assignment = Assignment {
+        takes_any_span: false,
         size: 3,
         home: Some(HomeChoice {
             generator: "generator-4".to_owned(),
