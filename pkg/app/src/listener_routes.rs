@@ -10,7 +10,10 @@ use overrides::UserOverrides;
 use ring::Ring;
 use server::grpc::Health;
 use server::nodes::NODE_PUSH_SERVICE;
-use server::{Authentication, MemoryBudget, NodeAuthentication, RequestMetrics, Tenancy};
+use server::{
+    Authentication, DirectRoute, ListenerRoutes, MemoryBudget, NodeAuthentication, RequestMetrics,
+    Tenancy,
+};
 
 use crate::access_rules::{BROWSER_PAGES, required_access};
 use crate::cluster::{HomeCalls, ScrapeProxy};
@@ -74,24 +77,49 @@ pub(crate) struct Routes {
 impl Routes {
     /// Returns the routes of a port. If several listeners share it, a path that the first one does
     /// not have is looked up in the next.
-    pub(crate) fn for_port(&self, port: &Port) -> Router {
+    pub(crate) fn for_port(&self, port: &Port) -> ListenerRoutes {
         let address = port.listener.local_addr();
         let mut router: Option<Router> = None;
         for kind in port.kinds.iter().rev() {
             let routes = self.with_access_control(*kind, self.routes_for(*kind, address));
-            // Dashboards for Tempo expect this prefix in the `route` label of OTLP/HTTP requests.
-            let prefix = if *kind == ListenerKind::OtlpHttp {
-                "otlp_"
-            } else {
-                ""
-            };
-            let routes = self.requests.measure(routes, prefix);
+            let routes = self.requests.measure(routes, route_prefix(*kind));
             router = Some(match router {
                 None => routes,
                 Some(next) => routes.fallback_service(next),
             });
         }
-        router.unwrap_or_default()
+        let direct = port
+            .kinds
+            .iter()
+            .filter_map(|kind| self.direct_route(*kind));
+        ListenerRoutes::new(direct.collect(), router.unwrap_or_default())
+    }
+
+    /// Returns the route for OTLP requests of a listener. It has the checks that its router has, in the same order.
+    fn direct_route(&self, kind: ListenerKind) -> Option<DirectRoute> {
+        let distributor = self.distributor.as_ref()?;
+        let otlp = &self.config.distributor.receivers.otlp.as_ref()?.protocols;
+        let mut route = match kind {
+            ListenerKind::OtlpGrpc => Some(distributor.grpc_export(otlp.grpc.as_ref()?)),
+            ListenerKind::OtlpHttp => distributor.http_export(otlp.http.as_ref()?),
+            _ => None,
+        }?;
+        let required = required_access(
+            kind,
+            &self.config.http_api_prefix,
+            &Method::POST,
+            route.path(),
+        );
+        route.measure(&self.requests, route_prefix(kind));
+        if let Some(authentication) = self.authentication.clone() {
+            route.protect(authentication, self.tenancy, required.clone());
+        }
+        if let Some(deletion) = self.deletion.clone() {
+            route.check(move |request| deletion.rejection(request, |_, _| required.clone()));
+        }
+        let readiness = self.pages.readiness.clone();
+        route.check(move |request| readiness.rejection(Stage::Running, request));
+        Some(route)
     }
 
     /// Wraps a listener's routes with authentication and the checks for deleted tenants.
@@ -344,5 +372,14 @@ impl Routes {
             address,
             shown,
         })
+    }
+}
+
+/// Returns the prefix of the label `route`, which dashboards for Tempo expect for OTLP/HTTP requests.
+fn route_prefix(kind: ListenerKind) -> &'static str {
+    if kind == ListenerKind::OtlpHttp {
+        "otlp_"
+    } else {
+        ""
     }
 }

@@ -92,6 +92,18 @@ impl Readiness {
     pub(crate) fn serves_from(&self, stage: Stage, routes: Router) -> Router {
         routes.route_layer(from_fn_with_state((self.clone(), stage), reject_early))
     }
+
+    /// Returns the response for a request that comes before a stage.
+    pub(crate) fn rejection(&self, from: Stage, request: &Request) -> Option<Response> {
+        let stage = self.stage();
+        if stage >= from || request.uri().path().starts_with(GRPC_HEALTH) {
+            return None;
+        }
+        let failure =
+            ErrorResponse::new(Code::Unavailable, format!("spanmill is {stage}, try again"));
+        let failure = failure.retry_after(RETRY_AFTER);
+        Some(failure.to_response(StatusCode::SERVICE_UNAVAILABLE, request.headers()))
+    }
 }
 
 async fn reject_early(
@@ -99,13 +111,10 @@ async fn reject_early(
     request: Request,
     next: Next,
 ) -> Response {
-    let stage = readiness.stage();
-    if stage >= from || request.uri().path().starts_with(GRPC_HEALTH) {
-        return next.run(request).await;
+    match readiness.rejection(from, &request) {
+        Some(response) => response,
+        None => next.run(request).await,
     }
-    let failure = ErrorResponse::new(Code::Unavailable, format!("spanmill is {stage}, try again"));
-    let failure = failure.retry_after(RETRY_AFTER);
-    failure.to_response(StatusCode::SERVICE_UNAVAILABLE, request.headers())
 }
 
 impl fmt::Display for Stage {

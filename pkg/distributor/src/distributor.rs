@@ -175,6 +175,7 @@ impl Distributor {
         memory: RequestMemory,
         spans: &mut u64,
     ) -> Result<PushOutcome, ReceiveError> {
+        prefetch(&request);
         let checked =
             validate::check(&request).map_err(|source| ReceiveError::Malformed { source })?;
         *spans = checked.spans;
@@ -316,6 +317,19 @@ impl Drop for PendingSpans<'_> {
     fn drop(&mut self) {
         self.metrics.rejected(DiscardReason::Cancelled, self.spans);
     }
+}
+
+/// Loads a request into the cache. The processor predicts reads in order, but not the jumps from span to span.
+fn prefetch(request: &[u8]) {
+    /// More would push the start out of the cache again.
+    const MAX_LINES: usize = (512 << 10) / 64;
+    let (lines, _) = request.as_chunks::<64>();
+    std::hint::black_box(
+        lines
+            .iter()
+            .take(MAX_LINES)
+            .fold(0, |sum, [first, ..]| sum ^ first),
+    );
 }
 
 /// Appends a sentence to the message for the client, unless it is empty.

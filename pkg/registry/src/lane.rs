@@ -18,6 +18,11 @@ pub(crate) const MERGE_ROWS: usize = KEPT_ROWS / 8 * 7;
 const KEPT_ROWS: usize = 4096;
 /// The number of rows for which a lane allocates memory at first.
 const FIRST_ROWS: usize = 64;
+/// The number of exemplars between two merges up to which a later one replaces an earlier one. After that, buckets
+/// keep theirs: finding it is a walk through a list, with a cache miss for each step.
+const REPLACED_EXEMPLARS: u32 = 4_096;
+/// The number of cells in a cache line.
+const CELLS_PER_LINE: usize = 8;
 
 /// The part of a lane that belongs to one table.
 #[derive(Debug, Default)]
@@ -28,6 +33,8 @@ pub(crate) struct LaneTable {
     /// The slot and the exemplars of each row.
     pub(crate) heads: Vec<RowHead>,
     pub(crate) exemplars: Exemplars,
+    /// The number of exemplars that were set since the last merge.
+    set_exemplars: u32,
     /// The buckets of native histograms, in the initial resolution of the metric.
     pub(crate) buckets: BucketPages,
     /// The buckets of each row. Rows after the last one with buckets are left out.
@@ -40,6 +47,9 @@ pub(crate) struct LaneTable {
 pub(crate) struct RowHead {
     pub(crate) slot: u32,
     pub(crate) exemplars: u32,
+    /// Bits for the first 64 cells: whether they have an exemplar, and one of a sampled trace.
+    with_exemplar: u64,
+    with_sampled: u64,
 }
 
 /// The changes of a tenant's series since the last merge.
@@ -79,6 +89,25 @@ impl LaneTable {
         positions.extend(updates.iter().map(|update| self.keys.find(update.key)));
     }
 
+    /// Loads the rows of a batch into the cache. These loads do not depend on each other, so their misses overlap.
+    pub(crate) fn prefetch(&self, positions: &[u32], width: usize) {
+        let mut sum = 0;
+        for row in positions
+            .iter()
+            .filter_map(|position| self.keys.row(*position))
+        {
+            let cells = self
+                .rows
+                .get(row * width..(row + 1) * width)
+                .unwrap_or_default();
+            for cell in cells.iter().step_by(CELLS_PER_LINE).chain(cells.last()) {
+                sum ^= cell.to_bits();
+            }
+            sum ^= self.heads.get(row).map_or(0, |head| head.with_exemplar);
+        }
+        std::hint::black_box(sum);
+    }
+
     /// Returns the row for the key at a position, and adds it if the lane has none yet.
     #[inline]
     pub(crate) fn row_at(&mut self, position: u32, width: usize) -> Option<u32> {
@@ -102,6 +131,8 @@ impl LaneTable {
         self.heads.push(RowHead {
             slot,
             exemplars: NONE,
+            with_exemplar: 0,
+            with_sampled: 0,
         });
         self.rows.resize(self.rows.len() + width, 0.0);
         row
@@ -212,7 +243,17 @@ impl LaneTable {
                             None => *zero_count += update.weight,
                         }
                     }
-                    if update.trace_id != [0; 16] {
+                    let bit = 1_u64.checked_shl(cell as u32).unwrap_or(0);
+                    let as_good = if update.is_sampled {
+                        head.with_sampled
+                    } else {
+                        head.with_exemplar
+                    };
+                    let is_kept = as_good & bit != 0 && self.set_exemplars >= REPLACED_EXEMPLARS;
+                    if !is_kept && update.trace_id != [0; 16] {
+                        self.set_exemplars = self.set_exemplars.saturating_add(1);
+                        head.with_exemplar |= bit;
+                        head.with_sampled |= if update.is_sampled { bit } else { 0 };
                         let exemplar = Exemplar {
                             trace_id: update.trace_id,
                             value,
@@ -242,6 +283,7 @@ impl LaneTable {
         self.heads.clear();
         self.heads.shrink_to(KEPT_ROWS);
         self.exemplars.clear();
+        self.set_exemplars = 0;
         self.buckets.clear();
         self.buckets.shrink_to(KEPT_ROWS);
         self.bucket_heads.clear();

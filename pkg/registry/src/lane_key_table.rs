@@ -63,6 +63,12 @@ impl KeyTable {
         self.entries.get_mut(position as usize)
     }
 
+    /// Returns the row that the key at a position had last.
+    #[inline]
+    pub(crate) fn row(&self, position: u32) -> Option<usize> {
+        Some(self.entries.get(position as usize)?.row as usize)
+    }
+
     /// Adds a key that is not in the table, and returns its position.
     pub(crate) fn insert(&mut self, key: LaneKey, slot: u32) -> u32 {
         // The table is at most 7/8 full, so that probing is short and always ends at an empty

@@ -231,6 +231,7 @@ impl Registry {
         if let Some(rows) = lane.table(table.index) {
             let schema = &*table.schema;
             rows.find_all(updates, &mut positions);
+            rows.prefetch(&positions, schema.width());
             let mut known = 0;
             for (update, position) in updates.iter().zip(&positions) {
                 if *position != MISSING

@@ -3,14 +3,15 @@
 //! hyper parses and serves the requests. This file sets hyper's limits, and adds those that hyper
 //! does not have.
 
+use std::convert::Infallible;
 use std::future::pending;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use axum::Router;
 use axum::body::Body;
+use futures_util::FutureExt as _;
 use http::{HeaderValue, Request, Response, Version, header};
 use hyper::body::Incoming;
 use hyper::rt::{Sleep, Timer};
@@ -18,14 +19,13 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulConnection;
-use hyper_util::service::TowerToHyperService;
 use lifecycle::Shutdown;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, sleep_until, timeout};
-use tower::ServiceExt;
 
 use crate::authentication::PeerIdentity;
 use crate::connection_io::{ConnectionIo, Protocol};
+use crate::direct_route::ListenerRoutes;
 use crate::listener::ServeOptions;
 use crate::peer_address::PeerAddress;
 use crate::requests_in_flight::RequestsInFlight;
@@ -64,7 +64,7 @@ const NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 /// Serves the connections of one listener. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct Connections {
-    pub(crate) router: Router,
+    pub(crate) routes: ListenerRoutes,
     pub(crate) options: Arc<ServeOptions>,
     /// Makes connections end after their requests in flight.
     pub(crate) drain: Shutdown,
@@ -111,41 +111,36 @@ impl Connections {
         stream.set_unstarted_requests(self.unstarted_requests.clone());
         let reads = stream.reads().clone();
         let io = TokioIo::new(stream);
-        let router = self.router.clone();
-        let body_drain = self.body_drain.clone();
-        let prepare = move |request: Request<Incoming>| {
+        let (routes, body_drain) = (self.routes.clone(), self.body_drain.clone());
+        let call = move |request: Request<Incoming>| {
             let mut request = prepare_request(request, peer, &body_drain);
             request.extensions_mut().insert(reads.clone());
             if let Some(identity) = &identity {
                 request.extensions_mut().insert(Arc::clone(identity));
             }
-            request
+            routes.call(request)
         };
-        let service = router.map_request(prepare.clone());
         let max_age = options
             .max_connection_age
             .map(|age| with_jitter(age, number));
         let ended = match (protocol, options.http2_idle_timeout) {
             (Protocol::Http1, _) => {
                 let expires = max_age.map(|age| tokio::time::Instant::now() + age);
-                let service =
-                    service.map_response(move |response| close_if_expired(response, expires));
-                let service = TowerToHyperService::new(service);
+                let finish =
+                    move |response| Ok::<_, Infallible>(close_if_expired(response, expires));
+                let service = service_fn(move |request| call(request).map(finish));
                 let connection = http1(options).serve_connection(io, service);
                 self.drive(connection, began, pending(), None).await
             }
             (Protocol::Http2, None) => {
-                let service = TowerToHyperService::new(service);
+                let service = service_fn(move |request| call(request).map(Ok::<_, Infallible>));
                 let connection = self.http2().serve_connection(io, service);
                 self.drive(connection, began, pending(), max_age).await
             }
             (Protocol::Http2, Some(limit)) => {
                 let in_flight = RequestsInFlight::new();
-                let (counted, router) = (in_flight.clone(), self.router.clone());
-                let service = service_fn(move |request: Request<Incoming>| {
-                    let counted = counted.clone();
-                    counted.count(router.clone(), prepare(request))
-                });
+                let counted = in_flight.clone();
+                let service = service_fn(move |request| counted.clone().count(call(request)));
                 let connection = self.http2().serve_connection(io, service);
                 let idle = in_flight.idle_for(limit);
                 self.drive(connection, began, idle, max_age).await

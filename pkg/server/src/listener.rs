@@ -8,7 +8,6 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use lifecycle::{Shutdown, TaskGroup};
 use socket2::{Domain, Protocol, Socket, Type};
 use telemetry::LogThrottle;
@@ -18,6 +17,7 @@ use tokio::time::sleep;
 
 use crate::connection::Connections;
 use crate::connections_per_client::ConnectionsPerClient;
+use crate::direct_route::ListenerRoutes;
 use crate::tls::Tls;
 use crate::unread_body::BodyDrain;
 use crate::unstarted_requests::UnstartedRequests;
@@ -173,7 +173,7 @@ impl Listener {
     /// timeout, and closes the remaining connections. Must be called within a Tokio runtime.
     pub fn serve(
         self,
-        router: Router,
+        routes: impl Into<ListenerRoutes>,
         options: ServeOptions,
         shutdown: Shutdown,
         tasks: &TaskGroup,
@@ -189,20 +189,23 @@ impl Listener {
         if let Some(tls) = &options.tls {
             tls.reload_in_background(&shutdown, tasks);
         }
-        tasks.spawn("listener", accept(listener, router, options, shutdown));
+        tasks.spawn(
+            "listener",
+            accept(listener, routes.into(), options, shutdown),
+        );
     }
 }
 
 async fn accept(
     listener: tokio::net::TcpListener,
-    router: Router,
+    routes: ListenerRoutes,
     options: ServeOptions,
     shutdown: Shutdown,
 ) {
     let tasks = TaskGroup::new();
     let options = Arc::new(options);
     let connections = Connections {
-        router,
+        routes,
         options: options.clone(),
         drain: shutdown.clone(),
         abort: Shutdown::new(),

@@ -67,8 +67,12 @@ struct MeasureLayer {
 #[derive(Clone, Debug)]
 struct MeasuredRoute<S> {
     inner: S,
-    histograms: Arc<RouteHistograms>,
+    metrics: RouteMetrics,
 }
+
+/// The metrics of one route. Clones share them.
+#[derive(Clone, Debug)]
+pub(crate) struct RouteMetrics(Arc<RouteHistograms>);
 
 /// The histograms that a route has used.
 #[derive(Debug)]
@@ -102,6 +106,12 @@ struct Outcome {
 #[derive(Debug)]
 struct MeasuredResponse<F> {
     inner: F,
+    measurement: Measurement,
+}
+
+/// A request whose duration is measured.
+#[derive(Debug)]
+pub(crate) struct Measurement {
     start: Instant,
     method: &'static str,
     grpc_route: Option<&'static str>,
@@ -138,6 +148,11 @@ impl RequestMetrics {
         // for each request, and no route would remember its histograms.
         router.with_state(())
     }
+
+    /// Returns the metrics of a route that is not in a router.
+    pub(crate) fn of_route(&self, prefix: &'static str, path: &str) -> RouteMetrics {
+        RouteMetrics::new(&self.durations, prefix, route_name(prefix, path).into())
+    }
 }
 
 impl<S> Layer<S> for MeasureLayer {
@@ -146,12 +161,7 @@ impl<S> Layer<S> for MeasureLayer {
     fn layer(&self, inner: S) -> MeasuredRoute<S> {
         MeasuredRoute {
             inner,
-            histograms: Arc::new(RouteHistograms {
-                durations: self.durations.clone(),
-                prefix: self.prefix,
-                http_route: OnceLock::new(),
-                first: OnceLock::new(),
-            }),
+            metrics: RouteMetrics::new(&self.durations, self.prefix, OnceLock::new()),
         }
     }
 }
@@ -170,22 +180,9 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let start = Instant::now();
-        let (method, grpc_route) = if is_grpc(request.headers()) {
-            let path = request.uri().path();
-            let known = GRPC_ROUTES.into_iter().find(|route| *route == path);
-            ("gRPC", Some(known.unwrap_or(OTHER)))
-        } else {
-            let path = request.extensions().get::<MatchedPath>();
-            self.histograms.set_http_route(path);
-            (http_method(request.method()), None)
-        };
         MeasuredResponse {
+            measurement: self.metrics.start(&request),
             inner: self.inner.call(request),
-            start,
-            method,
-            grpc_route,
-            histograms: Arc::clone(&self.histograms),
         }
     }
 }
@@ -198,14 +195,53 @@ where
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let response = ready!(Pin::new(&mut self.inner).poll(context))?;
-        let outcome = self.outcome(&response);
-        let histogram = self.histograms.get(outcome);
-        histogram.observe(self.start.elapsed().as_secs_f64());
+        self.measurement.finish(&response);
         Poll::Ready(Ok(response))
     }
 }
 
-impl<F> MeasuredResponse<F> {
+impl RouteMetrics {
+    fn new(
+        durations: &Family<RequestLabels, Histogram>,
+        prefix: &'static str,
+        http_route: OnceLock<String>,
+    ) -> Self {
+        Self(Arc::new(RouteHistograms {
+            durations: durations.clone(),
+            prefix,
+            http_route,
+            first: OnceLock::new(),
+        }))
+    }
+
+    /// Starts to measure a request.
+    pub(crate) fn start<B>(&self, request: &Request<B>) -> Measurement {
+        let start = Instant::now();
+        let (method, grpc_route) = if is_grpc(request.headers()) {
+            let path = request.uri().path();
+            let known = GRPC_ROUTES.into_iter().find(|route| *route == path);
+            ("gRPC", Some(known.unwrap_or(OTHER)))
+        } else {
+            self.0
+                .set_http_route(request.extensions().get::<MatchedPath>());
+            (http_method(request.method()), None)
+        };
+        Measurement {
+            start,
+            method,
+            grpc_route,
+            histograms: Arc::clone(&self.0),
+        }
+    }
+}
+
+impl Measurement {
+    /// Records the duration.
+    pub(crate) fn finish<R>(&self, response: &Response<R>) {
+        let histogram = self.histograms.get(self.outcome(response));
+        histogram.observe(self.start.elapsed().as_secs_f64());
+    }
+
     fn outcome<R>(&self, response: &Response<R>) -> Outcome {
         let method = self.method;
         let Some(route) = self.grpc_route else {

@@ -10,11 +10,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tower::ServiceExt;
 
 /// The number of requests in flight on one connection. Clones share it.
 #[derive(Clone, Debug)]
@@ -35,16 +34,14 @@ impl RequestsInFlight {
         Self(Arc::new(watch::Sender::new(0)))
     }
 
-    /// Calls a service, and counts the request until its response has been sent.
+    /// Counts a request until its response has been sent.
     pub(crate) async fn count(
         self,
-        router: axum::Router,
-        request: Request<axum::body::Body>,
+        response: impl Future<Output = Response<axum::body::Body>>,
     ) -> Result<Response<CountedBody>, Infallible> {
         self.0.send_modify(|requests| *requests += 1);
         let in_flight = InFlight(self);
-        let response = router.oneshot(request).await?;
-        Ok(response.map(|inner| CountedBody {
+        Ok(response.await.map(|inner| CountedBody {
             inner,
             _in_flight: in_flight,
         }))

@@ -77,7 +77,8 @@ impl TenantDeletionService {
         }))
     }
 
-    fn rejection(
+    /// Returns the response for a request of a deleted tenant.
+    pub(crate) fn rejection(
         &self,
         request: &Request,
         needs: impl Fn(&Method, &str) -> RequiredAccess,

@@ -5,17 +5,20 @@
 use std::convert::Infallible;
 use std::future::{Future, ready};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::Router;
+use futures_util::FutureExt as _;
 use http::{Request, Response};
 use prost::Message;
+use server::DirectRoute;
 use server::grpc::{Health, SizeLimitLayer};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
 use tonic::service::Routes;
-use tower::Service;
+use tower::{Layer as _, Service, ServiceExt as _, service_fn};
 
 use super::response;
 use crate::Distributor;
@@ -27,11 +30,28 @@ const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Expor
 const HEALTH: &str = "grpc.health.v1.Health";
 
 impl Distributor {
+    /// Returns `Export` as a direct route.
+    pub fn grpc_export(&self, config: &GrpcReceiverConfig) -> DirectRoute {
+        let limit = SizeLimitLayer {
+            max_message_bytes: config.max_message_bytes(),
+        };
+        let distributor = Arc::new(self.clone());
+        let export = limit.layer(service_fn(move |request| {
+            export(Arc::clone(&distributor), request)
+        }));
+        DirectRoute::new(EXPORT, move |request| {
+            export
+                .clone()
+                .oneshot(request)
+                .map(|Ok(response)| response.map(axum::body::Body::new))
+        })
+    }
+
     /// Returns the routes of the OTLP/gRPC port: `TraceService`, and gRPC's health and reflection
     /// services.
     pub fn grpc_router(&self, config: &GrpcReceiverConfig, health: &Health) -> Router {
         let mut routes = Routes::builder();
-        routes.add_service(TraceService(self.clone()));
+        routes.add_service(TraceService(Arc::new(self.clone())));
         let v1 = reflection("grpc.reflection.v1.ServerReflection").build_v1();
         let v1alpha = reflection("grpc.reflection.v1alpha.ServerReflection").build_v1alpha();
         match (v1, v1alpha) {
@@ -50,6 +70,21 @@ impl Distributor {
     }
 }
 
+async fn export<B>(
+    distributor: Arc<Distributor>,
+    request: Request<B>,
+) -> Result<Response<Body>, Infallible>
+where
+    B: axum::body::HttpBody<Data = bytes::Bytes>,
+    B::Error: Into<axum::BoxError>,
+{
+    let unchanged = |message, _| ready(Ok(message));
+    let response = |outcome| response(outcome).encode_to_vec();
+    Ok(distributor
+        .unary_call(Receiver::OtlpGrpc, request, unchanged, response)
+        .await)
+}
+
 fn reflection(own_name: &str) -> tonic_reflection::server::Builder<'static> {
     tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(proto::DESCRIPTORS)
@@ -62,7 +97,7 @@ fn reflection(own_name: &str) -> tonic_reflection::server::Builder<'static> {
 
 /// `TraceService`. Its requests are not decoded here.
 #[derive(Clone)]
-struct TraceService(Distributor);
+struct TraceService(Arc<Distributor>);
 
 impl NamedService for TraceService {
     const NAME: &'static str = SERVICE;
@@ -83,10 +118,7 @@ impl Service<Request<Body>> for TraceService {
             if request.uri().path() != EXPORT {
                 return Ok(Status::unimplemented("TraceService has only Export").into_http());
             }
-            let unchanged = |message, _| ready(Ok(message));
-            let response = |outcome| response(outcome).encode_to_vec();
-            let call = distributor.unary_call(Receiver::OtlpGrpc, request, unchanged, response);
-            Ok(call.await)
+            export(distributor, request).await
         })
     }
 }

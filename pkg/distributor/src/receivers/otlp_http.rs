@@ -2,6 +2,7 @@
 //!
 //! Source: <https://opentelemetry.io/docs/specs/otlp/#otlphttp>.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Router;
@@ -14,6 +15,7 @@ use model::{PushOutcome, TenantId};
 use prost::Message;
 use proto::otlp::collector::ExportTraceServiceResponse;
 use serde_json::json;
+use server::DirectRoute;
 use server::error_response::MediaType;
 
 use super::{
@@ -25,7 +27,6 @@ use crate::distributor::append_message;
 use crate::error::ReceiveError;
 use crate::metrics::Receiver;
 
-#[derive(Clone)]
 struct HttpState {
     distributor: Distributor,
     body: BodyLimits,
@@ -33,16 +34,31 @@ struct HttpState {
 }
 
 impl Distributor {
-    /// Returns the routes of the OTLP/HTTP port: POST to the path for traces.
-    pub fn http_router(&self, config: &HttpReceiverConfig) -> Router {
-        let state = HttpState {
+    /// Returns `POST` to the path for traces as a direct route; `None` with CORS, which needs the router.
+    pub fn http_export(&self, config: &HttpReceiverConfig) -> Option<DirectRoute> {
+        let state = self.http_state(config);
+        let export = move |request| traces(State(Arc::clone(&state)), request);
+        config
+            .cors
+            .layer()
+            .is_none()
+            .then(|| DirectRoute::new(&config.traces_url_path, export))
+    }
+
+    fn http_state(&self, config: &HttpReceiverConfig) -> Arc<HttpState> {
+        Arc::new(HttpState {
             distributor: self.clone(),
             body: BodyLimits {
                 max_bytes: config.max_body_bytes(),
                 read_timeout: config.body_read_timeout(),
             },
             path: config.traces_url_path.clone(),
-        };
+        })
+    }
+
+    /// Returns the routes of the OTLP/HTTP port: POST to the path for traces.
+    pub fn http_router(&self, config: &HttpReceiverConfig) -> Router {
+        let state = self.http_state(config);
         let router = Router::new()
             .route(&state.path, post(traces).fallback(not_post))
             .fallback(unknown_path)
@@ -54,7 +70,7 @@ impl Distributor {
     }
 }
 
-async fn traces(State(state): State<HttpState>, request: Request) -> Response {
+async fn traces(State(state): State<Arc<HttpState>>, request: Request) -> Response {
     let started = Instant::now();
     let media_type = otlp_media_type(request.headers());
     let result = receive(&state, media_type, request).await;
@@ -119,8 +135,10 @@ async fn not_post(headers: HeaderMap) -> Response {
     response
 }
 
-async fn unknown_path(State(state): State<HttpState>, headers: HeaderMap) -> Response {
-    let error = ReceiveError::UnknownPath { traces: state.path };
+async fn unknown_path(State(state): State<Arc<HttpState>>, headers: HeaderMap) -> Response {
+    let error = ReceiveError::UnknownPath {
+        traces: state.path.clone(),
+    };
     error_response(&error, otlp_media_type(&headers))
 }
 

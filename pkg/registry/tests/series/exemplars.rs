@@ -69,3 +69,23 @@ fn span_without_a_trace_id_gives_no_exemplar() {
     registry.apply(&table, &[anonymous], 1, |_, _| Ok(()));
     assert!(collect(&registry, 2).exemplars.is_empty());
 }
+
+#[test]
+fn busy_lane_keeps_its_exemplars_except_for_sampled_traces() {
+    let (registry, table) = registry(0);
+    let id = "latency_bucket{v=a,le=0.5}";
+    let busy = vec![("a", "a", 0.1); 5_000];
+    push(&registry, &table, 1, &busy);
+    push(&registry, &table, 1, &[("a", "a", 0.2), ("a", "a", 5.0)]);
+    let written = collect(&registry, 2);
+    assert_eq!(
+        (written.exemplars.len(), written.exemplars[id].value),
+        (2, 0.1)
+    );
+
+    push(&registry, &table, 3, &busy);
+    let mut sampled = update("a", 0.3);
+    sampled.is_sampled = true;
+    registry.apply(&table, &[sampled], 3, |_, _| Ok(()));
+    assert_eq!(collect(&registry, 4).exemplars[id].value, 0.3);
+}

@@ -94,6 +94,24 @@ impl Authentication {
         router.layer(from_fn_with_state(control, check::<F>))
     }
 
+    /// Checks a request as [`protect`](Self::protect) does. Returns the response if it is rejected.
+    pub(crate) async fn rejection(
+        &self,
+        tenancy: Tenancy,
+        required: &RequiredAccess,
+        request: &mut Request,
+    ) -> Option<Response> {
+        let control = AccessControl {
+            authentication: self.clone(),
+            tenancy,
+            required: (),
+            pages: None,
+        };
+        let error = control.authorize(required.clone(), request).await.err()?;
+        self.record_rejection(&error);
+        Some(error.response(request.headers()))
+    }
+
     /// Counts a rejected request, and logs it at most every ten seconds.
     pub(super) fn record_rejection(&self, error: &AccessError) {
         self.0.metrics.rejected(error);

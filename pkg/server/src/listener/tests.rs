@@ -1,5 +1,6 @@
 use std::pin::pin;
 
+use axum::Router;
 use axum::routing::{get, post};
 use bytes::Bytes;
 use http::{Request, Version};

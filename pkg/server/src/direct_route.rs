@@ -1,0 +1,152 @@
+//! A fast path around the router, for the requests with spans.
+//!
+//! The router clones and boxes each of its layers for each request, which costs more than a few spans do. A direct
+//! route calls the same checks one after the other. The router must have the route as well, for other methods.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::Router;
+use axum::extract::Request;
+use axum::response::Response;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use http::Method;
+use tower::ServiceExt as _;
+
+use crate::authentication::{Authentication, RequiredAccess};
+use crate::request_metrics::{RequestMetrics, RouteMetrics};
+use crate::tenancy::Tenancy;
+
+type Handler = Box<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>;
+
+/// Returns a response if it rejects a request.
+type Check = Box<dyn Fn(&Request) -> Option<Response> + Send + Sync>;
+
+/// The handler of `POST` requests to one path, with its checks.
+pub struct DirectRoute {
+    path: String,
+    handler: Handler,
+    access: Option<(Authentication, Tenancy, RequiredAccess)>,
+    checks: Vec<Check>,
+    metrics: Option<RouteMetrics>,
+}
+
+/// Everything that a listener serves. Clones share it.
+#[derive(Clone, Debug)]
+pub struct ListenerRoutes {
+    direct: Arc<[Arc<DirectRoute>]>,
+    router: Router,
+}
+
+/// A named type, because the compiler cannot prove that a connection with a boxed future is `Send`.
+pub(crate) struct ResponseFuture(BoxFuture<'static, Response>);
+
+impl DirectRoute {
+    /// Creates a route without checks.
+    pub fn new<F>(path: &str, handler: impl Fn(Request) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Response> + Send + 'static,
+    {
+        Self {
+            path: path.to_owned(),
+            handler: Box::new(move |request| Box::pin(handler(request))),
+            access: None,
+            checks: Vec::new(),
+            metrics: None,
+        }
+    }
+
+    /// Returns its path.
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// Requires permissions, as [`Authentication::protect`] does. This comes before all other checks.
+    pub fn protect(
+        &mut self,
+        authentication: Authentication,
+        tenancy: Tenancy,
+        required: RequiredAccess,
+    ) {
+        self.access = Some((authentication, tenancy, required));
+    }
+
+    /// Adds a check, which returns a response if it rejects a request.
+    pub fn check(&mut self, check: impl Fn(&Request) -> Option<Response> + Send + Sync + 'static) {
+        self.checks.push(Box::new(check));
+    }
+
+    /// Measures the requests, as [`RequestMetrics::measure`] does.
+    pub fn measure(&mut self, metrics: &RequestMetrics, prefix: &'static str) {
+        self.metrics = Some(metrics.of_route(prefix, &self.path));
+    }
+
+    async fn call(self: Arc<Self>, request: Request) -> Response {
+        let measurement = self.metrics.as_ref().map(|metrics| metrics.start(&request));
+        let response = self.respond(request).await;
+        measurement.inspect(|measurement| measurement.finish(&response));
+        response
+    }
+
+    async fn respond(&self, mut request: Request) -> Response {
+        if let Some((authentication, tenancy, required)) = &self.access
+            && let Some(rejection) = authentication
+                .rejection(*tenancy, required, &mut request)
+                .await
+        {
+            return rejection;
+        }
+        match self.checks.iter().find_map(|check| check(&request)) {
+            Some(rejection) => rejection,
+            None => (self.handler)(request).await,
+        }
+    }
+}
+
+impl fmt::Debug for DirectRoute {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "DirectRoute({})", self.path)
+    }
+}
+
+impl ListenerRoutes {
+    /// Combines direct routes with a router for all other requests.
+    pub fn new(direct: Vec<DirectRoute>, router: Router) -> Self {
+        Self {
+            direct: direct.into_iter().map(Arc::new).collect(),
+            router,
+        }
+    }
+
+    pub(crate) fn call(&self, request: Request) -> ResponseFuture {
+        let is_it = |route: &&Arc<DirectRoute>| {
+            request.method() == Method::POST && request.uri().path() == route.path
+        };
+        ResponseFuture(match self.direct.iter().find(is_it) {
+            Some(route) => Box::pin(Arc::clone(route).call(request)),
+            None => Box::pin(
+                self.router
+                    .clone()
+                    .oneshot(request)
+                    .map(|Ok(response)| response),
+            ),
+        })
+    }
+}
+
+impl Future for ResponseFuture {
+    type Output = Response;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Response> {
+        self.0.as_mut().poll(context)
+    }
+}
+
+impl From<Router> for ListenerRoutes {
+    fn from(router: Router) -> Self {
+        Self::new(Vec::new(), router)
+    }
+}
