@@ -67,7 +67,7 @@ pub struct Homes {
     state: Arc<HomeState>,
 }
 
-/// What a generator knows about the homes of tenants.
+/// The protocol state of all tenants on this generator.
 #[derive(Debug)]
 pub(crate) struct HomeState {
     identity: ClusterIdentity,

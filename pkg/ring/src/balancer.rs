@@ -65,7 +65,7 @@ pub struct Balancer {
     next_move: Instant,
 }
 
-/// What this generator knows about a large tenant.
+/// The load, size and home of a large tenant on this generator.
 #[derive(Debug, Default)]
 struct LargeTenant {
     /// Its smoothed load on this generator.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The sizes and homes of large tenants, by tenant id.
 pub type Assignments = BTreeMap<String, Assignment>;
 
-/// What a node reports about its work.
+/// The tenants and the load of a node, as it gossips them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeReport {
@@ -23,7 +23,7 @@ pub struct NodeReport {
     pub unreachable: Vec<String>,
 }
 
-/// What a generator reports about a large tenant.
+/// The load, size and home of a large tenant, as one generator reports them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TenantReport {

@@ -84,7 +84,7 @@ pub(super) struct OpenConnection {
 #[derive(Debug)]
 pub(super) struct WaitingCall<'a>(&'a OpenConnection);
 
-/// What has happened on a connection.
+/// The calls and responses of a connection, which decide when it is pinged.
 #[derive(Debug)]
 struct Activity {
     last_response: Instant,

@@ -1,4 +1,4 @@
-//! What a generator concludes from the ring: whether it has a quorum, and whether it can trust its view.
+//! A generator's view of the cluster: whether it has a quorum, and whether the view is current.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

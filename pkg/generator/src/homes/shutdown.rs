@@ -1,4 +1,4 @@
-//! A planned stop: other generators take the tenants, and what nobody takes is collected a last time.
+//! A planned stop: other generators take the tenants, and the remaining ones are collected a last time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

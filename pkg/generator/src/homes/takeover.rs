@@ -45,7 +45,7 @@ pub(super) struct Attempt {
     pending: Vec<(Arc<str>, bool)>,
     /// The generation of the view by which they were chosen.
     generation: u64,
-    /// Those of them whose call has failed. They are asked again after the pause.
+    /// The pending generators whose call has failed. They are asked again after the pause.
     failed: Vec<Arc<str>>,
     retry_pause: Pause,
     /// The generators that have answered the probe.

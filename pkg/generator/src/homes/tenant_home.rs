@@ -1,4 +1,4 @@
-//! What a generator knows about the home of one tenant, and one step of the protocol for it.
+//! The protocol state of one tenant on this generator, and one step of the protocol.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -44,7 +44,7 @@ pub(super) struct Version {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pause(Option<Instant>);
 
-/// What a generator knows about the home of one tenant. The tenant's instance knows whether it is the home.
+/// The protocol state of one tenant on this generator. The tenant's instance knows whether it is the home.
 #[derive(Debug, Default)]
 pub(super) struct TenantHome {
     /// Whether it is no longer in the map of tenants.

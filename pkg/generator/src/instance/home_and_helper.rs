@@ -21,7 +21,7 @@ const HELPER_IDLE_MS: i64 = 60_000;
 /// The number of new label sets at which a helper sends its increments early.
 const FULL_LABEL_SETS: u64 = 10_000;
 
-/// What an instance counts for its role.
+/// The counters of an instance as a home or a helper.
 #[derive(Debug, Default)]
 pub(super) struct RoleCounters {
     /// Spans that are in no copy and in no increments yet.

@@ -29,7 +29,7 @@ struct Candidate {
     tokens: u16,
 }
 
-/// What decides the order of a tenant.
+/// The inputs that order the generators of a tenant.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Preference {
     /// The hash of the tenant's id.
