@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use api::tenants::{
     CardinalityResponse, DropLabelsEstimate, EnableProcessorEstimate, FamilyCardinality,
-    MetricCardinality,
+    LabelCardinality, MetricCardinality,
 };
 use model::TenantId;
 
 use crate::admin_api::ApiArgs;
 use crate::api_client::path;
-use crate::text_table::{add, missing, printable, table};
+use crate::text_table::{Table, missing, printable};
 
 /// The number of frequent values that the table shows for each label.
 const TOP_VALUES: usize = 3;
@@ -86,16 +86,12 @@ fn text(response: &CardinalityResponse) -> String {
     text
 }
 
-fn add_metrics(text: &mut String, metrics: &[MetricCardinality]) {
-    let rows = metrics.iter().map(|metric| {
-        [
-            metric.name.clone(),
-            metric.series.to_string(),
-            metric.series_per_label_set.to_string(),
-        ]
-    });
-    let heads = ["METRIC", "SERIES", "PER LABEL SET"];
-    add(text, heads, &["METRIC"], rows.collect());
+fn add_metrics<'a>(text: &mut String, metrics: impl IntoIterator<Item = &'a MetricCardinality>) {
+    Table::of(metrics)
+        .left("METRIC", |it| &it.name)
+        .right("SERIES", |it| it.series)
+        .right("PER LABEL SET", |it| it.series_per_label_set)
+        .append_to(text);
 }
 
 fn add_labels(text: &mut String, families: &[FamilyCardinality]) {
@@ -115,27 +111,24 @@ fn add_labels(text: &mut String, families: &[FamilyCardinality]) {
                 family.refused_label_sets
             );
         }
-        text.push('\n');
-        let rows = family.labels.iter().map(|label| {
-            let top = label.top.iter().take(TOP_VALUES);
-            let top = top.map(|value| {
-                let (text, series) = (printable(&value.value), value.series);
-                match label.top_error {
-                    0 => format!("{text} ({series})"),
-                    error => format!("{text} ({series} to {})", series + error),
-                }
-            });
-            let top: Vec<_> = top.collect();
-            [
-                label.name.clone(),
-                label.values.to_string(),
-                label.series.to_string(),
-                top.join(", "),
-            ]
-        });
-        let heads = ["LABEL", "VALUES", "SERIES", "TOP VALUES"];
-        text.push_str(&table(heads, &["LABEL", "TOP VALUES"], rows.collect()));
+        Table::of(&family.labels)
+            .left("LABEL", |it| &it.name)
+            .right("VALUES", |it| it.values)
+            .right("SERIES", |it| it.series)
+            .left("TOP VALUES", top_values)
+            .append_to(text);
     }
+}
+
+fn top_values(label: &LabelCardinality) -> String {
+    let top = label.top.iter().take(TOP_VALUES).map(|top| {
+        let (value, series) = (&top.value, top.series);
+        match label.top_error {
+            0 => format!("{value} ({series})"),
+            error => format!("{value} ({series} to {})", series + error),
+        }
+    });
+    top.collect::<Vec<_>>().join(", ")
 }
 
 fn drop_estimate(drop: &DropLabelsEstimate, standard_error: f64) -> String {
@@ -180,8 +173,7 @@ fn enable_estimate(enable: &EnableProcessorEstimate) -> String {
         ),
     };
     let metrics = enable.families.iter().flat_map(|family| &family.metrics);
-    let metrics: Vec<_> = metrics.cloned().collect();
-    add_metrics(&mut text, &metrics);
+    add_metrics(&mut text, metrics);
     if !enable.known {
         add_labels(&mut text, &enable.families);
     }

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::admin_api::ApiArgs;
-use crate::text_table::table;
+use crate::text_table::Table;
 
 /// Lists the settings of a tenant with their values and sources
 #[derive(Clone, Debug, clap::Args)]
@@ -38,17 +38,13 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<String> {
 }
 
 fn text(response: &Response) -> String {
-    let rows = response.settings.iter().map(|setting| {
-        [
-            setting.path.clone(),
-            setting.layer.clone(),
-            setting.place.clone().unwrap_or_default(),
-            // The last column, because some values are long.
-            setting.value.to_string(),
-        ]
-    });
-    let heads = ["SETTING", "LAYER", "AT", "VALUE"];
-    table(heads, &heads, rows.collect())
+    Table::of(&response.settings)
+        .left("SETTING", |it| &it.path)
+        .left("LAYER", |it| &it.layer)
+        .left("AT", |it| it.place.as_deref().unwrap_or_default())
+        // The last column, because some values are long.
+        .left("VALUE", |it| &it.value)
+        .text()
 }
 
 #[cfg(test)]

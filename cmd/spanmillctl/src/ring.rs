@@ -3,7 +3,7 @@
 use api::ring::{ForgetRequest, MemberSummary, RingResponse};
 
 use crate::admin_api::ApiArgs;
-use crate::text_table::{printable, table};
+use crate::text_table::{Table, or_dash, printable};
 
 /// Lists the members of the cluster, as the queried node sees them
 ///
@@ -54,20 +54,20 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<String> {
 }
 
 fn text(response: &RingResponse) -> String {
-    let heads = [
-        "ID",
-        "ROLE",
-        "STATE",
-        "ZONE",
-        "SHARE",
-        "LOAD",
-        "HEARTBEAT",
-        "VERSION",
-        "ADDRESS",
-        "HOMES",
-    ];
-    let left = ["ID", "ROLE", "STATE", "ZONE", "VERSION", "ADDRESS"];
-    let mut text = table(heads, &left, response.members.iter().map(row).collect());
+    let mut text = Table::of(&response.members)
+        .left("ID", |it| &it.id)
+        .left("ROLE", |it| &it.role)
+        .left("STATE", |it| &it.state)
+        .left("ZONE", |it| or_dash(&it.zone))
+        .right("SHARE", |it| format!("{:.2} %", it.share * 100.0))
+        .right("LOAD", |it| format!("{:.2}", it.load))
+        .right("HEARTBEAT", |it| {
+            format!("{:.1} s", it.heartbeat_age_seconds)
+        })
+        .left("VERSION", |it| or_dash(&it.version))
+        .left("ADDRESS", |it| &it.address)
+        .right("HOMES", |it| it.homes)
+        .text();
     text.push_str(&format!(
         "({} live distributors, {} desired generators)\n",
         response.live_distributors, response.desired_generators
@@ -87,42 +87,13 @@ fn text(response: &RingResponse) -> String {
         let id = printable(&member.id);
         text.push_str(&format!("{id} has a different cluster_seed\n"));
     }
-    if !response.large_tenants.is_empty() {
-        let rows = response.large_tenants.iter().map(|it| {
-            [
-                it.tenant.clone(),
-                it.home.clone(),
-                it.generators.to_string(),
-                format!("{:.2}", it.load),
-            ]
-        });
-        text.push('\n');
-        text.push_str(&table(
-            ["TENANT", "HOME", "GENERATORS", "LOAD"],
-            &["TENANT", "HOME"],
-            rows.collect(),
-        ));
-    }
+    Table::of(&response.large_tenants)
+        .left("TENANT", |it| &it.tenant)
+        .left("HOME", |it| &it.home)
+        .right("GENERATORS", |it| it.generators)
+        .right("LOAD", |it| format!("{:.2}", it.load))
+        .append_to(&mut text);
     text
-}
-
-fn row(member: &MemberSummary) -> [String; 10] {
-    let or_dash = |text: &str| match text {
-        "" => "-".to_owned(),
-        text => text.to_owned(),
-    };
-    [
-        member.id.clone(),
-        member.role.clone(),
-        member.state.clone(),
-        or_dash(&member.zone),
-        format!("{:.2} %", member.share * 100.0),
-        format!("{:.2}", member.load),
-        format!("{:.1} s", member.heartbeat_age_seconds),
-        or_dash(&member.version),
-        member.address.clone(),
-        member.homes.to_string(),
-    ]
 }
 
 #[cfg(test)]

@@ -5,51 +5,65 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use api::tenants::MissingNode;
 
-/// Formats a table. Columns are aligned to the right, for numbers, except those in `left`.
-/// Control characters are escaped.
-pub(crate) fn table<const N: usize>(
-    heads: [&str; N],
-    left: &[&str],
-    rows: Vec<[String; N]>,
-) -> String {
-    let is_number = heads.map(|head| !left.contains(&head));
-    let heads = heads.map(str::to_owned);
-    let rows: Vec<_> = std::iter::once(heads).chain(rows).collect();
-    let rows: Vec<_> = rows
-        .into_iter()
-        .map(|row| row.map(|cell| printable(&cell)))
-        .collect();
-    let mut widths = [0; N];
-    for row in &rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
-        }
-    }
-    let mut text = String::new();
-    for row in rows {
-        let mut line = String::new();
-        for ((cell, width), is_number) in row.iter().zip(widths).zip(is_number) {
-            let _ = match is_number {
-                true => write!(line, "{cell:>width$}  "),
-                false => write!(line, "{cell:<width$}  "),
-            };
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
-    }
-    text
+/// A table with a row for each item, built column by column. Control characters are escaped.
+pub(crate) struct Table<T> {
+    items: Vec<T>,
+    /// The line of the heads, then that of each item.
+    lines: Vec<String>,
 }
 
-/// Appends a table, unless it has no rows.
-pub(crate) fn add<const N: usize>(
-    text: &mut String,
-    heads: [&str; N],
-    left: &[&str],
-    rows: Vec<[String; N]>,
-) {
-    if !rows.is_empty() {
-        text.push('\n');
-        text.push_str(&table(heads, left, rows));
+impl<T: Copy> Table<T> {
+    /// Creates a table without columns.
+    pub(crate) fn of(items: impl IntoIterator<Item = T>) -> Self {
+        let items: Vec<_> = items.into_iter().collect();
+        let lines = vec![String::new(); items.len() + 1];
+        Self { items, lines }
+    }
+
+    /// Adds a column that is aligned to the left.
+    pub(crate) fn left<C: ToString>(self, head: &str, cell: impl Fn(T) -> C) -> Self {
+        self.column(head, cell, |text, width| format!("{text:<width$}  "))
+    }
+
+    /// Adds a column that is aligned to the right, for numbers.
+    pub(crate) fn right<C: ToString>(self, head: &str, cell: impl Fn(T) -> C) -> Self {
+        self.column(head, cell, |text, width| format!("{text:>width$}  "))
+    }
+
+    fn column<C: ToString>(
+        mut self,
+        head: &str,
+        cell: impl Fn(T) -> C,
+        align: fn(&str, usize) -> String,
+    ) -> Self {
+        let mut cells = vec![head.to_owned()];
+        cells.extend(
+            self.items
+                .iter()
+                .map(|it| printable(&cell(*it).to_string())),
+        );
+        let widths = cells.iter().map(|cell| cell.chars().count());
+        let width = widths.fold(0, usize::max);
+        for (line, cell) in self.lines.iter_mut().zip(&cells) {
+            line.push_str(&align(cell, width));
+        }
+        self
+    }
+
+    /// Formats the table.
+    pub(crate) fn text(&self) -> String {
+        let lines = self.lines.iter();
+        lines
+            .map(|line| line.trim_end().to_owned() + "\n")
+            .collect()
+    }
+
+    /// Appends an empty line and the table, unless it has no rows.
+    pub(crate) fn append_to(&self, text: &mut String) {
+        if !self.items.is_empty() {
+            text.push('\n');
+            text.push_str(&self.text());
+        }
     }
 }
 
@@ -71,6 +85,21 @@ pub(crate) fn printable(text: &str) -> String {
         }
     }
     printable
+}
+
+/// Returns a dash in place of an empty text.
+pub(crate) fn or_dash(text: &str) -> String {
+    if text.is_empty() { "-" } else { text }.to_owned()
+}
+
+/// Formats a normal number with this many significant digits, or all digits before the point.
+pub(crate) fn significant(value: f64, digits: u8) -> String {
+    let decimals = (f64::from(digits) - 1.0 - value.abs().log10().floor()).max(0.0) as usize;
+    let text = format!("{value:.decimals$}");
+    match text.contains('.') {
+        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        false => text,
+    }
 }
 
 /// Formats a number of bytes, such as `1.5 MiB`.
@@ -105,15 +134,14 @@ mod tests {
 
     #[test]
     fn columns_are_aligned_and_values_cannot_move_the_cursor() {
-        let rows = vec![
-            ["a\u{1b}[2Jb".to_owned(), "7".to_owned()],
-            ["ü".to_owned(), "1000".to_owned()],
-        ];
+        let rows = [("a\u{1b}[2Jb", 7), ("ü", 1000)];
         let want = "\
             VALUE        SERIES\n\
             a\\u{1b}[2Jb       7\n\
             ü              1000\n";
-        let text = table(["VALUE", "SERIES"], &["VALUE"], rows);
-        assert_eq!(text, want);
+        let table = Table::of(rows)
+            .left("VALUE", |row| row.0)
+            .right("SERIES", |row| row.1);
+        assert_eq!(table.text(), want);
     }
 }

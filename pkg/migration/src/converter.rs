@@ -38,7 +38,8 @@ enum Processor {
 /// The state of a conversion from the Agent, Alloy or a Collector.
 pub(crate) struct Converter<'a> {
     input: &'a Input<'a>,
-    pub(crate) report: Report,
+    /// The notes that belong to no setting.
+    report: Report,
     /// The block `distributor.receivers`.
     receivers: Yaml,
     /// The settings below [`TENANT`], except for the list of processors.
@@ -108,8 +109,9 @@ impl<'a> Converter<'a> {
         }
         if sources.iter().any(|(.., upstream)| !upstream.is_empty()) {
             for (_, unused, ..) in sources.extract_if(.., |(.., upstream)| upstream.is_empty()) {
-                self.report
-                    .add(NotNeeded, unused.settings, "gets no spans in this file");
+                unused
+                    .settings
+                    .report(NotNeeded, "gets no spans in this file");
             }
         }
         let mut first = None;
@@ -127,7 +129,7 @@ impl<'a> Converter<'a> {
                     "gets other spans than {name}, but all of spanmill's processors get the same; \
                      separate them with filter_policies or tenants"
                 );
-                self.report.remark(ToDo, component.settings, message);
+                component.settings.remark(ToDo, message);
             }
             self.downstream(pipeline, *index, component.settings, wanted);
             match (wanted, component.role) {
@@ -138,11 +140,11 @@ impl<'a> Converter<'a> {
             }
             self.close(component.settings);
             for (_, further, ..) in found {
-                self.report_second(further.settings, component.settings);
+                report_second(further.settings, component.settings);
             }
         }
         for component in &pipeline.components {
-            self.unrelated(component);
+            processors::report_unrelated(component);
         }
         Ok(())
     }
@@ -151,34 +153,23 @@ impl<'a> Converter<'a> {
     fn close(&mut self, block: &Setting) {
         if self.input.format.has_alloy_syntax() {
             let message = "spanmill has its own metrics at /metrics";
-            self.report
-                .each(NotNeeded, block, &["debug_metrics"], message);
+            block.report_keys(NotNeeded, &["debug_metrics"], message);
         }
-        self.report.add_remaining(block);
+        block.report_remaining();
         block.mark_reported();
-    }
-
-    fn report_second(&mut self, second: &Setting, first: &Setting) {
-        let message = format!(
-            "left out: a tenant has one of these, and {} was converted; convert a copy of the \
-             file without that one, and use the result for a second tenant or process",
-            first.path
-        );
-        self.report.add(ToDo, second, message);
     }
 
     fn enable(&mut self, source: &Setting, name: &'static str, processor: Processor, names: &str) {
         self.processors.push(name);
         self.metric_names.push((processor, names.to_owned()));
-        self.report
-            .remark(Converted, source, format!("the processor {name}"));
+        source.remark(Converted, format!("the processor {name}"));
     }
 
     /// Sets a setting of the tenant, and reports it as the equivalent of `source`.
     fn set(&mut self, source: &Setting, path: &str, value: impl Into<Yaml>) {
         self.tenant.set(path, value);
         let short = path.strip_prefix("processor.").unwrap_or(path);
-        self.report.add(Converted, source, short);
+        source.report(Converted, short);
     }
 
     /// Returns the new configuration and the report.
@@ -243,4 +234,13 @@ impl<'a> Converter<'a> {
         );
         self.report.general(ToDo, "running both", message);
     }
+}
+
+fn report_second(second: &Setting, first: &Setting) {
+    let message = format!(
+        "left out: a tenant has one of these, and {} was converted; convert a copy of the \
+         file without that one, and use the result for a second tenant or process",
+        first.path
+    );
+    second.report(ToDo, message);
 }

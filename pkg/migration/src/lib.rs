@@ -2,8 +2,8 @@
 //! spanmill's.
 //!
 //! [`convert`] parses a file into a tree of settings, finds the components that make metrics from
-//! spans, and follows the pipeline from them to the receivers and exporters. The tree records which
-//! settings the [`Report`] mentions, so that the remaining ones are reported as unknown.
+//! spans, and follows the pipeline from them to the receivers and exporters. Each setting collects its
+//! notes for the [`Report`]; those without a note are reported as unknown.
 
 mod alloy_syntax;
 mod converter;
@@ -130,7 +130,7 @@ pub fn convert(input: &Input<'_>, check: Check<'_>) -> Result<Conversion, Conver
 
 fn translate(input: &Input<'_>, check: Check<'_>) -> Result<(Yaml, Report), ConvertError> {
     let mut converter = Converter::new(input);
-    match input.format {
+    let root = match input.format {
         Format::Tempo => return tempo::convert(input, check),
         Format::AgentStatic => {
             // The Agent replaces variables only with a flag, which a file with variables needs.
@@ -140,19 +140,23 @@ fn translate(input: &Input<'_>, check: Check<'_>) -> Result<(Yaml, Report), Conv
             };
             let root = setting::read_yaml(input.name, input.text, dollars)?;
             converter.agent_static(&root)?;
+            root
         }
         Format::AgentFlow | Format::Alloy => {
             let mut root = alloy_syntax::parse(input.name, input.text)?;
             pipeline::alloy::resolve_files(&mut root);
             converter.pipeline(&pipeline::alloy::read(&root))?;
+            root
         }
         Format::Collector => {
             let root = pipeline::collector::parse(input)?;
-            let pipeline = pipeline::collector::read(&root, &mut converter.report);
-            converter.pipeline(&pipeline)?;
+            converter.pipeline(&pipeline::collector::read(&root))?;
+            root
         }
-    }
-    Ok(converter.finish())
+    };
+    let (config, mut report) = converter.finish();
+    report.notes.extend(root.take_notes());
+    Ok((config, report))
 }
 
 /// Reports the values of the new configuration that spanmill does not accept.

@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use crate::setting::{Setting, Value};
-
 /// The result of converting a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
@@ -33,7 +31,23 @@ pub struct Note {
 /// All notes of a conversion. `Display` groups them by outcome, with the tasks last.
 #[derive(Debug, Default)]
 pub struct Report {
-    notes: Vec<Note>,
+    pub(crate) notes: Vec<Note>,
+}
+
+impl Note {
+    pub(crate) fn new(
+        outcome: Outcome,
+        line: Option<u32>,
+        of: &str,
+        message: impl Into<String>,
+    ) -> Self {
+        Self {
+            outcome,
+            line,
+            subject: of.to_owned(),
+            message: message.into(),
+        }
+    }
 }
 
 impl Report {
@@ -42,63 +56,9 @@ impl Report {
         &self.notes
     }
 
-    /// Adds a note that covers a setting and everything in it.
-    pub(crate) fn add(&mut self, outcome: Outcome, setting: &Setting, message: impl Into<String>) {
-        setting.mark_reported();
-        self.remark(outcome, setting, message);
-    }
-
-    /// Adds a note about a block whose settings get their own notes.
-    pub(crate) fn remark(&mut self, outcome: Outcome, block: &Setting, message: impl Into<String>) {
-        self.note(outcome, Some(block.line), &block.path, message.into());
-    }
-
     /// Adds a note that belongs to no line of the file.
     pub(crate) fn general(&mut self, outcome: Outcome, subject: &str, message: impl Into<String>) {
-        self.note(outcome, None, subject, message.into());
-    }
-
-    pub(crate) fn note(&mut self, outcome: Outcome, line: Option<u32>, of: &str, message: String) {
-        self.notes.push(Note {
-            outcome,
-            line,
-            subject: of.to_owned(),
-            message,
-        });
-    }
-
-    /// Adds the same note for each of these keys that a block has.
-    pub(crate) fn each(
-        &mut self,
-        outcome: Outcome,
-        block: &Setting,
-        keys: &[&'static str],
-        message: &str,
-    ) {
-        for setting in keys.iter().flat_map(|key| block.all(key)) {
-            self.add(outcome, setting, message);
-        }
-    }
-
-    /// Adds a task for each setting in a block that has no note yet.
-    pub(crate) fn add_remaining(&mut self, block: &Setting) {
-        let is_list = matches!(block.value, Value::List(_));
-        for child in block.children().iter().filter(|child| !child.is_reported()) {
-            let message = match &child.value {
-                _ if !is_list && !block.knows(&child.key) => match block.similar_key(&child.key) {
-                    Some(key) => format!("unknown key, left out; did you mean {key}?"),
-                    None => "unknown key, left out; check whether it affects the metrics".into(),
-                },
-                Value::Block(_) | Value::List(_) | Value::Null => {
-                    self.add_remaining(child);
-                    continue;
-                }
-                _ => "has a value that cannot be evaluated or does not fit here, left out; write \
-                      the value into the file and convert again"
-                    .to_owned(),
-            };
-            self.add(Outcome::ToDo, child, message);
-        }
+        self.notes.push(Note::new(outcome, None, subject, message));
     }
 
     pub(crate) fn sort(&mut self) {

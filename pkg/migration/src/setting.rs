@@ -1,13 +1,14 @@
 //! The tree of a foreign configuration, the same for YAML and for Alloy's syntax.
 //!
-//! Each block records the keys that the converter asked for, and each setting whether the report
-//! mentions it. What remains is reported as unknown.
+//! Each block records the keys that the converter asked for, and each setting its notes for the
+//! report. What remains is reported as unknown.
 
 mod yaml;
 
 use std::cell::{Cell, RefCell};
 
 pub(crate) use self::yaml::{Dollars, read_yaml};
+use crate::{Note, Outcome};
 
 /// Maximum length of a path in characters, so that long keys do not multiply the memory of a tree.
 const MAX_PATH_CHARS: usize = 200;
@@ -21,6 +22,8 @@ pub(crate) struct Setting {
     pub(crate) path: String,
     pub(crate) line: u32,
     pub(crate) value: Value,
+    notes: RefCell<Vec<Note>>,
+    /// Whether a note covers the setting and everything in it.
     is_reported: Cell<bool>,
     known_keys: RefCell<Vec<&'static str>>,
 }
@@ -51,6 +54,7 @@ impl Setting {
             path: String::new(),
             line,
             value,
+            notes: RefCell::default(),
             is_reported: Cell::new(false),
             known_keys: RefCell::default(),
         }
@@ -126,6 +130,11 @@ impl Setting {
         items.collect()
     }
 
+    /// Returns the settings of the block at a key, or the items of the list.
+    pub(crate) fn children_of(&self, key: &'static str) -> &[Self] {
+        self.get(key).map_or(&[], Self::children)
+    }
+
     /// Returns the text of a scalar.
     pub(crate) fn scalar(&self) -> Option<&str> {
         match &self.value {
@@ -138,16 +147,62 @@ impl Setting {
         self.known_keys.borrow().contains(&key)
     }
 
-    /// Returns the known key of which `key` may be a misspelling.
-    pub(crate) fn similar_key(&self, key: &str) -> Option<&'static str> {
-        settings::closest_name(key, &self.known_keys.borrow())
-    }
-
     pub(crate) fn is_reported(&self) -> bool {
         self.is_reported.get()
     }
 
     pub(crate) fn mark_reported(&self) {
         self.is_reported.set(true);
+    }
+
+    /// Adds a note that covers the setting and everything in it.
+    pub(crate) fn report(&self, outcome: Outcome, message: impl Into<String>) {
+        self.mark_reported();
+        self.remark(outcome, message);
+    }
+
+    /// Adds a note about a block whose settings get their own notes.
+    pub(crate) fn remark(&self, outcome: Outcome, message: impl Into<String>) {
+        let note = Note::new(outcome, Some(self.line), &self.path, message);
+        self.notes.borrow_mut().push(note);
+    }
+
+    /// Adds the same note for each of these keys that the block has.
+    pub(crate) fn report_keys(&self, outcome: Outcome, keys: &[&'static str], message: &str) {
+        for setting in keys.iter().flat_map(|key| self.all(key)) {
+            setting.report(outcome, message);
+        }
+    }
+
+    /// Adds a task for each setting in the block that has no note yet.
+    pub(crate) fn report_remaining(&self) {
+        let is_list = matches!(self.value, Value::List(_));
+        for child in self.children().iter().filter(|child| !child.is_reported()) {
+            let message = match &child.value {
+                _ if !is_list && !self.knows(&child.key) => {
+                    match settings::closest_name(&child.key, &self.known_keys.borrow()) {
+                        Some(key) => format!("unknown key, left out; did you mean {key}?"),
+                        None => {
+                            "unknown key, left out; check whether it affects the metrics".into()
+                        }
+                    }
+                }
+                Value::Block(_) | Value::List(_) | Value::Null => {
+                    child.report_remaining();
+                    continue;
+                }
+                _ => "has a value that cannot be evaluated or does not fit here, left out; write \
+                      the value into the file and convert again"
+                    .to_owned(),
+            };
+            child.report(Outcome::ToDo, message);
+        }
+    }
+
+    /// Removes and returns the notes of the setting and of everything in it.
+    pub(crate) fn take_notes(&self) -> Vec<Note> {
+        let mut notes = self.notes.take();
+        notes.extend(self.children().iter().flat_map(Self::take_notes));
+        notes
     }
 }

@@ -7,7 +7,7 @@ use settings::{Content, Entry, Node, Place};
 
 use crate::Outcome::{Converted, Differs, NotNeeded, ToDo};
 use crate::output::Yaml;
-use crate::{Check, ConvertError, Input, Outcome, Report, listen_address, variables};
+use crate::{Check, ConvertError, Input, Note, Outcome, Report, listen_address, variables};
 
 const RECEIVERS: &str = "distributor.receivers";
 
@@ -43,7 +43,7 @@ struct Copier<'a> {
     lines: Vec<&'a str>,
     /// Key and note of the settings to leave out, by their location as spanmill prints it.
     left_out: HashMap<String, (String, Outcome, String)>,
-    report: Report,
+    notes: Vec<Note>,
 }
 
 pub(crate) fn convert(input: &Input<'_>, check: Check<'_>) -> Result<(Yaml, Report), ConvertError> {
@@ -71,7 +71,7 @@ pub(crate) fn convert(input: &Input<'_>, check: Check<'_>) -> Result<(Yaml, Repo
     let mut copier = Copier {
         lines: text.lines().collect(),
         left_out: HashMap::new(),
-        report: Report::default(),
+        notes: Vec::new(),
     };
     let last_key = |path: &str| path.rsplit('.').next().unwrap_or_default().to_owned();
     for warning in &findings.warnings {
@@ -105,7 +105,9 @@ pub(crate) fn convert(input: &Input<'_>, check: Check<'_>) -> Result<(Yaml, Repo
         }
     }
     let mut config = copier.copy(&root, "");
-    let mut report = copier.report;
+    let mut report = Report {
+        notes: copier.notes,
+    };
     listeners(&mut config, input.keep_listen_addresses, &mut report);
     defaults(&mut config, &mut report);
     Ok((config, report))
@@ -162,13 +164,13 @@ impl Copier<'_> {
         // directly in `overrides` have other names in spanmill's messages.
         let left_out = left_out.filter(|(name, ..)| above == "overrides" || key == *name);
         if let Some((_, outcome, message)) = left_out {
-            self.report.note(*outcome, line, &path, message.clone());
+            self.notes.push(Note::new(*outcome, line, &path, message));
             return None;
         }
         let is_empty = matches!(entry.value().content(), Content::Text(text) if text.is_empty());
         if !is_empty && let Some((_, advice)) = ADVICE.iter().find(|(setting, _)| *setting == path)
         {
-            self.report.note(ToDo, line, &path, (*advice).into());
+            self.notes.push(Note::new(ToDo, line, &path, *advice));
         }
         let value = self.copy(entry.value(), &path);
         match &value {
@@ -182,7 +184,7 @@ impl Copier<'_> {
             }
             Yaml::Map(kept) if !kept.is_empty() => {}
             Yaml::List(items) if matches!(items.first(), Some(Yaml::Map(_))) => {}
-            _ => self.report.note(Converted, line, &path, "copied".into()),
+            _ => self.notes.push(Note::new(Converted, line, &path, "copied")),
         }
         Some((key, value))
     }

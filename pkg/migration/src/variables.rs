@@ -3,7 +3,6 @@
 //! The converter does not read the environment. It keeps texts as templates, in which `${NAME}` is a
 //! variable and `$$` a dollar sign, and spanmill expands them when it starts.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use settings::Problem;
@@ -26,13 +25,11 @@ pub(crate) fn is_name(text: &str) -> bool {
 pub(crate) fn names(template: &str) -> Vec<String> {
     let mut names = BTreeSet::new();
     for line in template.lines().filter(|line| line.contains("${")) {
-        let found = RefCell::new(Vec::new());
         // Invalid references are left for check-config to explain.
         let _ = settings::expand_env::expand("", line, |name| {
-            found.borrow_mut().push(name.to_owned());
+            names.insert(name.to_owned());
             None
         });
-        names.extend(found.into_inner());
     }
     // The look-up of `${env:NAME}` starts with its prefix.
     names.remove("env");

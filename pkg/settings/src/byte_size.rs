@@ -5,6 +5,8 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 use serde::ser::{Serialize, Serializer};
 
+use crate::scan::split_while;
+
 const ACCEPTED: &str = "a size such as 4194304, 32MiB or 10MB";
 
 const UNITS: [(&str, u64); 9] = [
@@ -29,21 +31,13 @@ pub struct ByteSize(u64);
 
 /// A text that is not a size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not accepted; expected {ACCEPTED}")]
-pub struct InvalidByteSize {
-    /// The rejected text.
-    pub text: String,
-}
+#[error("{0:?} is not accepted; expected {ACCEPTED}")]
+pub struct InvalidByteSize(String);
 
 impl ByteSize {
     /// Returns a size of this many bytes.
     pub const fn bytes(bytes: u64) -> Self {
         Self(bytes)
-    }
-
-    /// Returns a size of this many KiB (1,024 bytes).
-    pub const fn kib(kib: u64) -> Self {
-        Self(kib.saturating_mul(1 << 10))
     }
 
     /// Returns a size of this many MiB (1,048,576 bytes).
@@ -67,14 +61,8 @@ impl ByteSize {
     ///
     /// [`InvalidByteSize`] if the text is not a size, or needs more than 64 bits.
     pub fn parse(text: &str) -> Result<Self, InvalidByteSize> {
-        let invalid = || InvalidByteSize {
-            text: text.to_owned(),
-        };
-        let trimmed = text.trim();
-        let end = trimmed
-            .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .unwrap_or(trimmed.len());
-        let (number, unit) = trimmed.split_at(end);
+        let invalid = || InvalidByteSize(text.to_owned());
+        let (number, unit) = split_while(text.trim(), |c| c.is_ascii_digit() || c == '.');
         let unit = unit.trim_start();
         let factor = if unit.is_empty() {
             1
@@ -96,11 +84,6 @@ impl ByteSize {
 
 /// Rounds to whole bytes. Returns `None` for negative numbers and above 2^53, where `f64` is no
 /// longer exact.
-#[allow(
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    reason = "the range is checked"
-)]
 fn whole_number(number: f64) -> Option<u64> {
     let rounded = number.round();
     (0.0..=9_007_199_254_740_992.0)
@@ -211,7 +194,7 @@ mod tests {
     fn writes_sizes_in_the_largest_exact_unit() {
         for (size, text) in [
             (ByteSize::mib(4), "4MiB"),
-            (ByteSize::kib(3), "3KiB"),
+            (ByteSize::bytes(3 << 10), "3KiB"),
             (ByteSize(10_000_000), "10MB"),
             (ByteSize(1_234), "1234"),
             (ByteSize(0), "0"),

@@ -13,64 +13,60 @@ const MAX_LINES: usize = 20;
 pub(crate) struct ConfusableCharacter {
     character: char,
     name: &'static str,
-    /// The replacement; empty if the character should be deleted.
-    replacement: String,
+    /// The replacement; `None` if the character should be deleted.
+    replacement: Option<char>,
 }
 
 impl ConfusableCharacter {
     /// Returns the description of a confusable character; `None` for any other character.
     pub(crate) fn of(character: char) -> Option<Self> {
         let (name, replacement) = match character {
-            '\u{a0}' | '\u{202f}' => ("a no-break space", " "),
-            '\u{2000}'..='\u{200a}' | '\u{205f}' => ("a space of a special width", " "),
-            '\u{3000}' => ("an ideographic space", " "),
-            '\u{ad}' => ("a soft hyphen", ""),
-            '\u{200b}' => ("a zero-width space", ""),
-            '\u{200c}' | '\u{200d}' | '\u{2060}' => ("an invisible joiner", ""),
-            '\u{feff}' => ("a byte-order mark", ""),
+            '\u{a0}' | '\u{202f}' => ("a no-break space", Some(' ')),
+            '\u{2000}'..='\u{200a}' | '\u{205f}' => ("a space of a special width", Some(' ')),
+            '\u{3000}' => ("an ideographic space", Some(' ')),
+            '\u{ad}' => ("a soft hyphen", None),
+            '\u{200b}' => ("a zero-width space", None),
+            '\u{200c}' | '\u{200d}' | '\u{2060}' => ("an invisible joiner", None),
+            '\u{feff}' => ("a byte-order mark", None),
             '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
-                ("an invisible mark of the writing direction", "")
+                ("an invisible mark of the writing direction", None)
             }
-            '\u{85}' | '\u{2028}' | '\u{2029}' => ("a line separator", ""),
-            '\u{2018}'..='\u{201b}' => ("a typographic quote", "'"),
-            '\u{201c}'..='\u{201f}' | '\u{ab}' | '\u{bb}' => ("a typographic quote", "\""),
-            '\u{2010}'..='\u{2015}' | '\u{2212}' => ("a typographic dash", "-"),
+            '\u{85}' | '\u{2028}' | '\u{2029}' => ("a line separator", None),
+            '\u{2018}'..='\u{201b}' => ("a typographic quote", Some('\'')),
+            '\u{201c}'..='\u{201f}' | '\u{ab}' | '\u{bb}' => ("a typographic quote", Some('"')),
+            '\u{2010}'..='\u{2015}' | '\u{2212}' => ("a typographic dash", Some('-')),
             '\u{ff01}'..='\u{ff5e}' => {
                 let ascii = char::from_u32(u32::from(character) - 0xfee0)?;
-                return Some(Self {
-                    character,
-                    name: "a full-width character",
-                    replacement: ascii.to_string(),
-                });
+                ("a full-width character", Some(ascii))
             }
             control if control.is_control() && !matches!(control, '\t' | '\n' | '\r') => {
-                ("a control character", "")
+                ("a control character", None)
             }
             _ => return None,
         };
         Some(Self {
             character,
             name,
-            replacement: replacement.to_owned(),
+            replacement,
         })
     }
 
     /// Returns whether the character is invisible or looks like a normal space.
     pub(crate) fn is_hidden(&self) -> bool {
-        matches!(self.replacement.as_str(), "" | " ")
+        matches!(self.replacement, None | Some(' '))
     }
 
     /// Returns whether it looks like a quote. YAML takes it as part of the text.
     pub(crate) fn is_quote(&self) -> bool {
-        matches!(self.replacement.as_str(), "'" | "\"")
+        matches!(self.replacement, Some('\'' | '"'))
     }
 
     /// Returns the message for the user, with the fix.
     pub(crate) fn message(&self) -> String {
-        let remedy = match self.replacement.as_str() {
-            "" => "delete it".to_owned(),
-            " " => "type a normal space".to_owned(),
-            other => format!("type {other}"),
+        let remedy = match self.replacement {
+            None => "delete it".to_owned(),
+            Some(' ') => "type a normal space".to_owned(),
+            Some(other) => format!("type {other}"),
         };
         let code = u32::from(self.character);
         format!("has {} (U+{code:04X}); {remedy}", self.name)

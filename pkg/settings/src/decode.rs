@@ -32,23 +32,15 @@ const MAX_PROBLEMS: usize = 100;
 ///
 /// Every unknown key and every value that does not fit.
 pub fn decode<T: DeserializeOwned>(node: &Node) -> Result<T, Problems> {
-    decode_at(node, "")
-}
-
-/// Decodes a part of a document like [`decode`]. `path` is its dotted path, for messages.
-///
-/// # Errors
-///
-/// As [`decode`].
-pub fn decode_at<T: DeserializeOwned>(node: &Node, path: &str) -> Result<T, Problems> {
-    match decode_partly(node, path) {
+    match decode_partly(node, "") {
         (Some(value), problems) => problems.or(value),
         (None, problems) => problems.or(()).and_then(|()| Err(Problems::new())),
     }
 }
 
-/// Decodes like [`decode_at`], and returns settings even if there are problems: the faulty values
+/// Decodes like [`decode`], and returns settings even if there are problems: the faulty values
 /// are left out, so that the rest can be validated. Returns no settings if too much is wrong.
+/// `path` is the dotted path of the node, for messages.
 pub fn decode_partly<T: DeserializeOwned>(node: &Node, path: &str) -> (Option<T>, Problems) {
     let state = State::default();
     loop {
@@ -68,7 +60,7 @@ pub fn decode_partly<T: DeserializeOwned>(node: &Node, path: &str) -> (Option<T>
             // The key exists. It was skipped because its value did not fit, which is reported
             // already.
             ErrorKind::Missing(_) if state.broken.borrow().contains(&at.address) => {}
-            fault => problems.push(Problem::new(at.path, fault.text()).at(at.place)),
+            fault => problems.push(Problem::new(at.path, fault.to_string()).at(at.place)),
         }
         let fresh = state.skipped.borrow_mut().insert(at.address);
         if let Some(parent) = at.parent {

@@ -1,6 +1,6 @@
 //! A parsed YAML or JSON document: a tree of nodes that know their line and column.
 
-use serde_json::Value;
+use serde_json::{Number, Value};
 
 use crate::source_text::Place;
 
@@ -122,7 +122,7 @@ impl Node {
         matches!(self.content, Content::Mapping(_))
     }
 
-    fn is_scalar(&self) -> bool {
+    pub(crate) fn is_scalar(&self) -> bool {
         match &self.content {
             Content::Sequence(_) | Content::Mapping(_) | Content::Null => false,
             Content::Bool(_) | Content::Integer(_) | Content::Float(_) | Content::Text(_) => true,
@@ -255,10 +255,9 @@ impl Node {
         let content = match value {
             Value::Null => Content::Null,
             Value::Bool(value) => Content::Bool(*value),
-            Value::Number(number) => match (number.as_i64(), number.as_u64()) {
-                (Some(value), _) => Content::Integer(value.into()),
-                (None, Some(value)) => Content::Integer(value.into()),
-                (None, None) => Content::Float(number.as_f64().unwrap_or(f64::NAN)),
+            Value::Number(number) => match number.as_i128() {
+                Some(value) => Content::Integer(value),
+                None => Content::Float(number.as_f64().unwrap_or(f64::NAN)),
             },
             Value::String(text) => Content::Text(text.clone()),
             Value::Array(items) => {
@@ -266,11 +265,9 @@ impl Node {
                 Content::Sequence(items.collect())
             }
             Value::Object(entries) => {
-                let entries = entries.iter().map(|(key, value)| Entry {
-                    key: key.clone(),
-                    key_place: place.clone(),
-                    value: Self::from_json(value, place),
-                });
+                let entries = entries.iter();
+                let entries =
+                    entries.map(|(key, value)| Entry::new(key, Self::from_json(value, place)));
                 Content::Mapping(entries.collect())
             }
         };
@@ -287,19 +284,14 @@ impl Node {
         match &self.content {
             Content::Null => Value::Null,
             Content::Bool(value) => Value::Bool(*value),
-            Content::Integer(value) => i64::try_from(*value)
-                .map(Value::from)
-                .or_else(|_| u64::try_from(*value).map(Value::from))
-                .unwrap_or(Value::Null),
+            Content::Integer(value) => Number::from_i128(*value).map_or(Value::Null, Value::Number),
             Content::Float(value) => Value::from(*value),
             Content::Text(value) => Value::String(value.clone()),
             Content::Sequence(items) => items.iter().map(Node::to_json).collect(),
-            Content::Mapping(entries) => Value::Object(
-                entries
-                    .iter()
-                    .map(|entry| (entry.key.clone(), entry.value.to_json()))
-                    .collect(),
-            ),
+            Content::Mapping(entries) => entries
+                .iter()
+                .map(|entry| (&entry.key, entry.value.to_json()))
+                .collect(),
         }
     }
 }

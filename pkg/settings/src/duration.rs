@@ -9,45 +9,32 @@ use std::time::Duration;
 use serde::de::{Deserializer, Error, Visitor};
 use serde::ser::Serializer;
 
+use crate::scan::split_while;
+
 const ACCEPTED: &str = "a duration such as 500ms, 15s, 1m30s or 2h";
 
 /// The JSON schema of a duration, for `#[schemars(with = "settings::duration::Text")]`.
 #[derive(Clone, Copy, Debug)]
 pub struct Text;
 
-/// The longest duration, in nanoseconds: Go keeps them in 64 bits, which is 292 years.
-const MAX_NANOS: u128 = i64::MAX as u128;
-
-/// A text that is not a duration.
+/// A text that is not a duration. The variants have the text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDuration {
     /// The text is empty.
     #[error("empty text is not accepted; expected {ACCEPTED}")]
     Empty,
     /// The duration is negative.
-    #[error("{text} is negative; expected {ACCEPTED}")]
-    Negative {
-        /// The rejected text.
-        text: String,
-    },
+    #[error("{0} is negative; expected {ACCEPTED}")]
+    Negative(String),
     /// The number has no unit.
-    #[error("{text} has no unit; write {text}s for seconds")]
-    NoUnit {
-        /// The rejected text.
-        text: String,
-    },
+    #[error("{0} has no unit; write {0}s for seconds")]
+    NoUnit(String),
     /// The duration is longer than 292 years.
-    #[error("{text} is too long; at most 2562047h are accepted")]
-    TooLong {
-        /// The rejected text.
-        text: String,
-    },
+    #[error("{0} is too long; at most 2562047h are accepted")]
+    TooLong(String),
     /// Any other error.
-    #[error("{text:?} is not accepted; expected {ACCEPTED}")]
-    Malformed {
-        /// The rejected text.
-        text: String,
-    },
+    #[error("{0:?} is not accepted; expected {ACCEPTED}")]
+    Malformed(String),
 }
 
 /// Parses a duration in Go's format, plus `d` and `w` as Prometheus has them.
@@ -59,12 +46,8 @@ pub enum InvalidDuration {
 ///
 /// [`InvalidDuration`], whose message says what is accepted.
 pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
-    let malformed = || InvalidDuration::Malformed {
-        text: text.to_owned(),
-    };
-    let too_long = || InvalidDuration::TooLong {
-        text: text.to_owned(),
-    };
+    let malformed = || InvalidDuration::Malformed(text.to_owned());
+    let too_long = || InvalidDuration::TooLong(text.to_owned());
     let trimmed = text.trim();
     if trimmed.is_empty() {
         return Err(InvalidDuration::Empty);
@@ -73,15 +56,11 @@ pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
         return Ok(Duration::ZERO);
     }
     if trimmed.starts_with('-') {
-        return Err(InvalidDuration::Negative {
-            text: text.to_owned(),
-        });
+        return Err(InvalidDuration::Negative(text.to_owned()));
     }
     let mut rest = trimmed.strip_prefix('+').unwrap_or(trimmed);
     if rest.parse::<f64>().is_ok() && rest.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
-        return Err(InvalidDuration::NoUnit {
-            text: text.to_owned(),
-        });
+        return Err(InvalidDuration::NoUnit(text.to_owned()));
     }
     let mut nanos: u128 = 0;
     while !rest.is_empty() {
@@ -90,11 +69,7 @@ pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
             Some(after) => digits(after),
             None => ("", after),
         };
-        let (unit, after) = after.split_at(
-            after
-                .find(|c: char| c.is_ascii_digit() || c == '.')
-                .unwrap_or(after.len()),
-        );
+        let (unit, after) = split_while(after, |c| !c.is_ascii_digit() && c != '.');
         let unit_nanos = unit_nanos(unit).ok_or_else(malformed)?;
         if whole.is_empty() && fraction.is_empty() {
             return Err(malformed());
@@ -116,12 +91,9 @@ pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
         }
         rest = after;
     }
-    if nanos > MAX_NANOS {
-        return Err(too_long());
-    }
-    u64::try_from(nanos)
-        .map(Duration::from_nanos)
-        .map_err(|_| too_long())
+    // Go keeps nanoseconds in 64 bits with a sign, which is 292 years.
+    let nanos = i64::try_from(nanos).map_err(|_| too_long())?;
+    Ok(Duration::from_nanos(nanos.unsigned_abs()))
 }
 
 /// Formats a duration as [`parse`] reads it, without parts that are zero.
@@ -148,10 +120,7 @@ pub fn format(duration: Duration) -> String {
 }
 
 fn digits(text: &str) -> (&str, &str) {
-    text.split_at(
-        text.find(|c: char| !c.is_ascii_digit())
-            .unwrap_or(text.len()),
-    )
+    split_while(text, |c| c.is_ascii_digit())
 }
 
 fn unit_nanos(unit: &str) -> Option<u128> {

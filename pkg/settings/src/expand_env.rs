@@ -1,6 +1,7 @@
 //! Expands environment variables in configuration files, like Tempo's `-config.expand-env`.
 
 use crate::problem::{Problem, Problems};
+use crate::scan::split_name;
 use crate::source_text::{Place, Source};
 
 /// A text after expansion.
@@ -27,7 +28,7 @@ pub struct Expanded {
 pub fn expand(
     name: &str,
     text: &str,
-    lookup: impl Fn(&str) -> Option<String>,
+    lookup: impl FnMut(&str) -> Option<String>,
 ) -> Result<Expanded, Problems> {
     let mut expansion = Expansion {
         text,
@@ -57,7 +58,7 @@ struct Expansion<'t, L> {
     unset: Vec<(usize, String)>,
 }
 
-impl<'t, L: Fn(&str) -> Option<String>> Expansion<'t, L> {
+impl<'t, L: FnMut(&str) -> Option<String>> Expansion<'t, L> {
     /// Expands the rest of the text. With `is_default`, expands a default value up to its closing
     /// brace instead, and returns the text after the brace; `None` if its line has no closing
     /// brace.
@@ -155,14 +156,6 @@ impl<'t, L: Fn(&str) -> Option<String>> Expansion<'t, L> {
         let is_comment = line.trim_start().starts_with('#') || line.contains(" #");
         (!is_comment).then_some(offset)
     }
-}
-
-/// Splits a variable name off the start of a text; `None` if there is none.
-fn split_name(text: &str) -> Option<(&str, &str)> {
-    let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let (name, rest) = text.split_at(text.find(|c| !is_part(c)).unwrap_or(text.len()));
-    let is_name = name.starts_with(|first: char| !first.is_ascii_digit());
-    is_name.then_some((name, rest))
 }
 
 #[cfg(test)]

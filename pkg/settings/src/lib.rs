@@ -16,6 +16,7 @@ pub mod duration;
 pub mod expand_env;
 pub mod problem;
 pub mod remove_entry;
+mod scan;
 #[cfg(feature = "schema")]
 mod schema;
 pub mod secret;
@@ -26,7 +27,7 @@ pub mod yaml;
 
 pub use byte_size::ByteSize;
 pub use closest_name::closest_name;
-pub use decode::{decode, decode_at, decode_partly, default_if_empty};
+pub use decode::{decode, decode_partly, default_if_empty};
 pub use diff_from_defaults::{changed_values, diff_from_defaults};
 pub use document_tree::{Content, Entry, Node};
 pub use problem::{Problem, Problems};

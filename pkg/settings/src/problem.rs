@@ -94,7 +94,10 @@ impl Problems {
         if self.0.is_empty() {
             return Ok(value);
         }
-        self.sort();
+        self.0.sort_by_key(|problem| {
+            let place = problem.place.as_ref()?;
+            Some((place.source.name().to_owned(), place.line, place.column))
+        });
         self.0.dedup();
         Err(self)
     }
@@ -103,19 +106,6 @@ impl Problems {
     pub fn summary(&self) -> String {
         let lines: Vec<_> = self.0.iter().map(Problem::summary).collect();
         lines.join("; ")
-    }
-
-    fn sort(&mut self) {
-        let key = |problem: &Problem| {
-            problem.place.as_ref().map(|place| {
-                (
-                    place.source().name().to_owned(),
-                    place.line(),
-                    place.column(),
-                )
-            })
-        };
-        self.0.sort_by_key(key);
     }
 }
 

@@ -76,14 +76,10 @@ fn without_empty(value: Value) -> Value {
         Value::Array(items) if items.is_empty() => Value::Null,
         Value::Array(items) => items.into_iter().map(without_empty).collect(),
         Value::Object(entries) if entries.is_empty() => Value::Null,
-        Value::Object(entries) => {
-            let entries = entries.into_iter();
-            Value::Object(
-                entries
-                    .map(|(key, value)| (key, without_empty(value)))
-                    .collect(),
-            )
-        }
+        Value::Object(entries) => entries
+            .into_iter()
+            .map(|(key, value)| (key, without_empty(value)))
+            .collect(),
         value => value,
     }
 }

@@ -4,6 +4,7 @@
 use crate::confusable_characters::ConfusableCharacter;
 use crate::document_tree::{Content, Node};
 use crate::problem::Problem;
+use crate::scan::split_name;
 use crate::source_text::{Place, has_secret_key};
 
 /// Keys whose values are patterns or replacements. They may contain any character and dollar signs.
@@ -92,15 +93,11 @@ impl Linter {
     }
 
     fn text(&mut self, text: &Text<'_>) {
-        let message = match confusable_character(text) {
-            Some(confusable_character) => confusable_character.message(),
-            None => match placeholder(text, self.is_expanded) {
-                Some(message) => message,
-                None => return,
-            },
-        };
-        let problem = Problem::new(text.path, message);
-        self.problems.push(problem.at(text.place.clone()));
+        let confusable = confusable_character(text).map(|found| found.message());
+        if let Some(message) = confusable.or_else(|| placeholder(text, self.is_expanded)) {
+            let problem = Problem::new(text.path, message);
+            self.problems.push(problem.at(text.place.clone()));
+        }
     }
 }
 
@@ -138,12 +135,12 @@ fn placeholder(text: &Text<'_>, is_expanded: bool) -> Option<String> {
     let mut unreplaced = dollars.filter_map(|(index, _)| {
         let after = text.text.get(index + 1..)?;
         if let Some(name) = after.strip_prefix('{') {
-            let name = variable(name)?;
+            let (name, _) = split_name(name)?;
             return Some(format!("${{{name}}} was not replaced; start"));
         }
         // Passwords may contain a dollar sign, so `$NAME` is not reported for secrets.
-        let name = variable(after.strip_prefix('(').unwrap_or(after))
-            .filter(|name| is_upper_case(name) && !has_secret_key(text.path))?;
+        let (name, _) = split_name(after.strip_prefix('(').unwrap_or(after))
+            .filter(|(name, _)| is_upper_case(name) && !has_secret_key(text.path))?;
         Some(format!(
             "{name} was not replaced; write ${{{name}}}, and start"
         ))
@@ -157,14 +154,6 @@ fn placeholder(text: &Text<'_>, is_expanded: bool) -> Option<String> {
 /// The message for a template that was not rendered.
 pub(crate) const TEMPLATE: &str = "is a template that was not rendered; render it first, for \
                                    example with \"helm template\"";
-
-/// Returns the variable name at the start of a text.
-fn variable(text: &str) -> Option<&str> {
-    let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let (name, _) = text.split_at(text.find(|c| !is_part(c)).unwrap_or(text.len()));
-    name.starts_with(|first: char| !first.is_ascii_digit())
-        .then_some(name)
-}
 
 /// Returns whether a name has no lower-case letters, as is usual for environment variables.
 fn is_upper_case(name: &str) -> bool {

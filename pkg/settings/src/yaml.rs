@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::Serialize;
+use serde::de::value::SeqAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::options::NonFiniteFloatPolicy;
 use serde_saphyr::{Location, Spanned};
@@ -81,13 +82,8 @@ fn with_line_feeds(text: String) -> String {
     if !text.contains('\r') {
         return text;
     }
-    let mut characters = text.chars().peekable();
-    let mut out = String::with_capacity(text.len());
-    while let Some(character) = characters.next() {
-        let ends_line = character == '\r' && characters.peek() != Some(&'\n');
-        out.push(if ends_line { '\n' } else { character });
-    }
-    out
+    let lines = text.split("\r\n").map(|line| line.replace('\r', "\n"));
+    lines.collect::<Vec<_>>().join("\r\n")
 }
 
 /// Writes settings as YAML for display. Secrets mask themselves.
@@ -137,22 +133,18 @@ fn read_limited(source: Arc<Source>, limit: usize) -> Result<Node, Problems> {
 /// Returns the syntax error, or a better explanation of it: a Markdown fence, a template, or
 /// confusable characters near the same line.
 fn explain_syntax_error(source: &Arc<Source>, problem: Problem) -> Problems {
-    for (marks, message) in [
-        (&["```"][..], "is a code fence of Markdown; remove it"),
-        (&["{{", "{%"], TEMPLATE),
+    let is_fence: fn(&str) -> bool = |line| line.starts_with("```");
+    let is_template =
+        |line: &str| (line.contains("{{") || line.contains("{%")) && !line.starts_with('#');
+    for (is_cause, message) in [
+        (is_fence, "is a code fence of Markdown; remove it"),
+        (is_template, TEMPLATE),
     ] {
-        let mut lines = source.text().lines().enumerate();
-        let found = lines.find(|(_, line)| {
-            let line = line.trim_start();
-            marks.iter().any(|mark| match *mark {
-                "```" => line.starts_with("```"),
-                mark => line.contains(mark) && !line.starts_with('#'),
-            })
-        });
-        if let Some((index, line)) = found {
+        let mut lines = source.text().lines().zip(1..);
+        if let Some((text, line)) = lines.find(|(text, _)| is_cause(text.trim_start())) {
             let place = Place {
-                line: u32::try_from(index + 1).unwrap_or(u32::MAX),
-                length: u32::try_from(line.chars().count()).unwrap_or(u32::MAX),
+                line,
+                length: u32::try_from(text.chars().count()).unwrap_or(u32::MAX),
                 ..Place::start_of(source)
             };
             return Problem::new("", message).at(place).into();
@@ -208,11 +200,7 @@ fn syntax_problem(source: &Arc<Source>, error: &serde_saphyr::Error) -> Problem 
 
 /// The values that serde-saphyr reads, before they are linked to their source text.
 enum Tree {
-    Null,
-    Bool(bool),
-    Integer(i128),
-    Float(f64),
-    Text(String),
+    Scalar(Content),
     Sequence(Vec<Spanned<Tree>>),
     Mapping(Vec<(Spanned<String>, Spanned<Tree>)>),
 }
@@ -233,63 +221,31 @@ impl<'de> Visitor<'de> for TreeVisitor {
     }
 
     fn visit_unit<E: Error>(self) -> Result<Tree, E> {
-        Ok(Tree::Null)
-    }
-
-    fn visit_none<E: Error>(self) -> Result<Tree, E> {
-        Ok(Tree::Null)
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Tree, D::Error> {
-        Tree::deserialize(deserializer)
+        Ok(Tree::Scalar(Content::Null))
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<Tree, E> {
-        Ok(Tree::Bool(value))
+        Ok(Tree::Scalar(Content::Bool(value)))
     }
 
     fn visit_i64<E: Error>(self, value: i64) -> Result<Tree, E> {
-        Ok(Tree::Integer(value.into()))
+        Ok(Tree::Scalar(Content::Integer(value.into())))
     }
 
     fn visit_u64<E: Error>(self, value: u64) -> Result<Tree, E> {
-        Ok(Tree::Integer(value.into()))
-    }
-
-    fn visit_i128<E: Error>(self, value: i128) -> Result<Tree, E> {
-        Ok(Tree::Integer(value))
-    }
-
-    #[allow(
-        clippy::cast_precision_loss,
-        reason = "no setting takes such a number; it must only be told from text"
-    )]
-    fn visit_u128<E: Error>(self, value: u128) -> Result<Tree, E> {
-        Ok(i128::try_from(value).map_or(Tree::Float(value as f64), Tree::Integer))
+        Ok(Tree::Scalar(Content::Integer(value.into())))
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Tree, E> {
-        Ok(Tree::Float(value))
+        Ok(Tree::Scalar(Content::Float(value)))
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<Tree, E> {
-        Ok(Tree::Text(value.to_owned()))
+        Ok(Tree::Scalar(Content::Text(value.to_owned())))
     }
 
-    fn visit_string<E: Error>(self, value: String) -> Result<Tree, E> {
-        Ok(Tree::Text(value))
-    }
-
-    fn visit_bytes<E: Error>(self, value: &[u8]) -> Result<Tree, E> {
-        Ok(Tree::Text(String::from_utf8_lossy(value).into_owned()))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Tree, A::Error> {
-        let mut tree = Vec::new();
-        while let Some(item) = items.next_element()? {
-            tree.push(item);
-        }
-        Ok(Tree::Sequence(tree))
+    fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Tree, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(items)).map(Tree::Sequence)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Tree, A::Error> {
@@ -302,38 +258,35 @@ impl<'de> Visitor<'de> for TreeVisitor {
 }
 
 fn tree_to_node(source: &Arc<Source>, tree: Spanned<Tree>) -> Node {
-    let plain = plain_text(source, tree.defined, &tree.value);
-    let value = match (tree.value, &plain) {
-        (Tree::Float(_), Some(text)) if has_leading_zero(text) => Tree::Text(text.clone()),
-        (Tree::Null, Some(text)) => Tree::Text(text.clone()),
-        (value, _) => value,
+    let mut plain = None;
+    let content = match tree.value {
+        Tree::Scalar(value) => {
+            plain = plain_text(source, tree.defined, &value);
+            match (value, &plain) {
+                (Content::Float(_), Some(text)) if has_leading_zero(text) => {
+                    Content::Text(text.clone())
+                }
+                (Content::Null, Some(text)) => Content::Text(text.clone()),
+                (value, _) => value,
+            }
+        }
+        Tree::Sequence(items) => {
+            let items = items.into_iter().map(|item| tree_to_node(source, item));
+            Content::Sequence(items.collect())
+        }
+        Tree::Mapping(entries) => {
+            let entries = entries.into_iter().map(|(key, value)| Entry {
+                key_place: place(source, key.defined),
+                key: key.value,
+                value: tree_to_node(source, value),
+            });
+            Content::Mapping(entries.collect())
+        }
     };
     Node {
         place: place(source, tree.defined),
+        content,
         plain,
-        content: match value {
-            Tree::Null => Content::Null,
-            Tree::Bool(value) => Content::Bool(value),
-            Tree::Integer(value) => Content::Integer(value),
-            Tree::Float(value) => Content::Float(value),
-            Tree::Text(value) => Content::Text(value),
-            Tree::Sequence(items) => Content::Sequence(
-                items
-                    .into_iter()
-                    .map(|item| tree_to_node(source, item))
-                    .collect(),
-            ),
-            Tree::Mapping(entries) => Content::Mapping(
-                entries
-                    .into_iter()
-                    .map(|(key, value)| Entry {
-                        key_place: place(source, key.defined),
-                        key: key.value,
-                        value: tree_to_node(source, value),
-                    })
-                    .collect(),
-            ),
-        },
     }
 }
 
@@ -346,22 +299,20 @@ fn has_leading_zero(text: &str) -> bool {
 }
 
 /// Returns the source text of a scalar without quotes or tag.
-fn plain_text(source: &Source, location: Location, tree: &Tree) -> Option<String> {
+fn plain_text(source: &Source, location: Location, value: &Content) -> Option<String> {
     let span = location.span();
     let start = usize::try_from(span.byte_offset()?).ok()?;
     let end = start.checked_add(usize::try_from(span.byte_len()?).ok()?)?;
     let text = source.text().get(start..end)?.trim_end();
-    match tree {
-        Tree::Text(value) => (text == value).then(|| text.to_owned()),
-        Tree::Bool(_) | Tree::Integer(_) | Tree::Float(_) => {
-            (!text.starts_with(['"', '\'', '!', '&'])).then(|| text.to_owned())
-        }
+    let is_plain = match value {
+        Content::Text(value) => text == value,
         // YAML knows only these spellings of null, while serde-saphyr accepts any case.
-        Tree::Null => (text.eq_ignore_ascii_case("null")
-            && !matches!(text, "null" | "Null" | "NULL"))
-        .then(|| text.to_owned()),
-        Tree::Sequence(_) | Tree::Mapping(_) => None,
-    }
+        Content::Null => {
+            text.eq_ignore_ascii_case("null") && !matches!(text, "null" | "Null" | "NULL")
+        }
+        _ => !text.starts_with(['"', '\'', '!', '&']),
+    };
+    is_plain.then(|| text.to_owned())
 }
 
 fn place(source: &Arc<Source>, location: Location) -> Place {

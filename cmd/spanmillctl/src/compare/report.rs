@@ -2,7 +2,7 @@
 
 use super::prometheus_api::Labels;
 use super::selector::quoted;
-use crate::text_table::{printable, table};
+use crate::text_table::{Table, printable, significant};
 
 /// A report that is being written.
 #[derive(Debug)]
@@ -158,20 +158,17 @@ pub(super) fn number(value: f64) -> String {
     if !value.is_normal() {
         return (value + 0.0).to_string();
     }
-    let decimals = (5.0 - value.abs().log10().floor()).max(0.0) as usize;
-    let text = format!("{value:.decimals$}");
-    match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text,
-    }
+    significant(value, 6)
 }
 
 fn rows_text(rows: &[Row], head: &str) -> String {
     let cell = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), number);
-    let rows = rows
-        .iter()
-        .map(|row| [cell(row.a), cell(row.b), row.change(), row.name.clone()]);
-    table(["A", "B", "CHANGE", head], &[head], rows.collect())
+    Table::of(rows)
+        .right("A", |row| cell(row.a))
+        .right("B", |row| cell(row.b))
+        .right("CHANGE", Row::change)
+        .left(head, |row| &row.name)
+        .text()
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Bar charts of block characters.
 
+use crate::text_table::significant;
+
 /// Blocks by their height in eighths.
 const BLOCKS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
@@ -44,12 +46,7 @@ pub(super) fn number(value: f64) -> String {
     if !(1e-6..1e15).contains(&size) {
         return format!("{value:.2e}");
     }
-    let decimals = (2.0 - size.log10().floor()).max(0.0) as usize;
-    let text = format!("{value:.decimals$}");
-    match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text,
-    }
+    significant(value, 3)
 }
 
 #[cfg(test)]

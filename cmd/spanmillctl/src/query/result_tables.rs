@@ -1,13 +1,13 @@
 //! Text for the responses of queries, which are protobuf messages as JSON: 64-bit integers are strings,
 //! and fields with their default value are missing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
 
 use super::chart::{bars, fit, number};
-use crate::text_table::{printable, table, time};
+use crate::text_table::{Table, printable, time};
 
 /// The lines of a chart with one series.
 const CHART_LINES: usize = 10;
@@ -19,9 +19,26 @@ struct Series {
     values: Vec<Option<f64>>,
 }
 
+impl Series {
+    /// Returns the values that are not missing.
+    fn present(&self) -> impl Iterator<Item = f64> {
+        self.values.iter().flatten().copied()
+    }
+
+    /// Formats the value that `select` reduces all numbers to; empty without numbers.
+    fn extreme(&self, select: fn(f64, f64) -> f64) -> String {
+        let numbers = self.present().filter(|value| !value.is_nan());
+        numbers.reduce(select).map_or_else(String::new, number)
+    }
+
+    fn sum(&self) -> f64 {
+        self.present().filter(|value| value.is_finite()).sum()
+    }
+}
+
 /// Draws the series of a range query: one as a large chart, several as lines of a table.
 pub(super) fn charts(response: &Value, width: usize, limit: usize) -> String {
-    let samples = |series: &Value| -> Vec<(i64, f64)> {
+    let samples = |series: &Value| -> BTreeMap<i64, f64> {
         let samples = list(series, "samples").iter();
         samples
             .map(|sample| (integer(sample, "timestampMs"), float(sample, "value")))
@@ -33,7 +50,7 @@ pub(super) fn charts(response: &Value, width: usize, limit: usize) -> String {
     let mut series: Vec<_> = all
         .iter()
         .map(|series| {
-            let found: std::collections::BTreeMap<_, _> = samples(series).into_iter().collect();
+            let found = samples(series);
             let values: Vec<_> = times.iter().map(|time| found.get(time).copied()).collect();
             Series {
                 name: name(series),
@@ -45,40 +62,21 @@ pub(super) fn charts(response: &Value, width: usize, limit: usize) -> String {
         return with_message(response, "no data\n".to_owned());
     };
     let (from, until) = (time(Some(*first)), time(Some(*last)));
-    let values = || {
-        series
-            .iter()
-            .flat_map(|series| series.values.iter().flatten())
-            .copied()
-    };
+    let values = || series.iter().flat_map(Series::present);
     let range = (values().fold(0.0, f64::min), values().fold(0.0, f64::max));
     if let [one] = series.as_slice() {
         return with_message(response, large_chart(one, range, &from, &until));
     }
-    series.sort_by(|a, b| sum(&b.values).total_cmp(&sum(&a.values)));
-    let shown = series.iter().take(limit).map(|series| {
-        let values = || {
-            series
-                .values
-                .iter()
-                .flatten()
-                .copied()
-                .filter(|value| !value.is_nan())
-        };
-        let last = series.values.iter().rev().flatten().next();
-        [
-            series.name.clone(),
-            bars(&series.values, range, 1).concat(),
-            values().reduce(f64::min).map_or_else(String::new, number),
-            values().reduce(f64::max).map_or_else(String::new, number),
-            last.copied().map_or_else(String::new, number),
-        ]
-    });
-    let mut text = table(
-        ["SERIES", "CHART", "MIN", "MAX", "LAST"],
-        &["SERIES", "CHART"],
-        shown.collect(),
-    );
+    series.sort_by(|a, b| b.sum().total_cmp(&a.sum()));
+    let mut text = Table::of(series.iter().take(limit))
+        .left("SERIES", |it| &it.name)
+        .left("CHART", |it| bars(&it.values, range, 1).concat())
+        .right("MIN", |it| it.extreme(f64::min))
+        .right("MAX", |it| it.extreme(f64::max))
+        .right("LAST", |it| {
+            it.present().last().map_or_else(String::new, number)
+        })
+        .text();
     text.push_str(&hidden(series.len(), limit));
     text.push_str(&format!(
         "from {from} to {until}, all with the same scale\n"
@@ -113,36 +111,36 @@ pub(super) fn values(response: &Value, limit: usize) -> String {
         return with_message(response, "no data\n".to_owned());
     }
     series.sort_by(|(_, a), (_, b)| b.total_cmp(a));
-    let rows = series.iter().take(limit);
-    let rows = rows
-        .map(|(name, value)| [name.clone(), number(*value)])
-        .collect();
-    let text = table(["SERIES", "VALUE"], &["SERIES"], rows);
+    let text = Table::of(series.iter().take(limit))
+        .left("SERIES", |(name, _)| name)
+        .right("VALUE", |(_, value)| number(*value))
+        .text();
     with_message(response, text + &hidden(series.len(), limit))
 }
 
 /// Lists the traces of a search.
 pub(super) fn traces(response: &Value) -> String {
-    let rows = list(response, "traces").iter().map(|trace| {
-        let matched = list(trace, "spanSets")
-            .iter()
-            .map(|set| integer(set, "matched"));
-        let duration_ms = u64::try_from(integer(trace, "durationMs")).unwrap_or_default();
-        [
-            text(trace, "traceID"),
-            time(Some(integer(trace, "startTimeUnixNano") / 1_000_000)),
-            humantime::format_duration(Duration::from_millis(duration_ms)).to_string(),
-            matched.sum::<i64>().to_string(),
-            text(trace, "rootServiceName"),
-            text(trace, "rootTraceName"),
-        ]
-    });
-    let rows: Vec<_> = rows.collect();
-    if rows.is_empty() {
+    let traces = list(response, "traces");
+    if traces.is_empty() {
         return "no traces\n".to_owned();
     }
-    let heads = ["TRACE", "START", "DURATION", "SPANS", "SERVICE", "NAME"];
-    table(heads, &["TRACE", "START", "SERVICE", "NAME"], rows)
+    let start = |trace| time(Some(integer(trace, "startTimeUnixNano") / 1_000_000));
+    let duration = |trace| {
+        let millis = u64::try_from(integer(trace, "durationMs")).unwrap_or_default();
+        humantime::format_duration(Duration::from_millis(millis))
+    };
+    let matched = |trace| {
+        let sets = list(trace, "spanSets").iter();
+        sets.map(|set| integer(set, "matched")).sum::<i64>()
+    };
+    Table::of(traces)
+        .left("TRACE", |it| text(it, "traceID"))
+        .left("START", start)
+        .right("DURATION", duration)
+        .right("SPANS", matched)
+        .left("SERVICE", |it| text(it, "rootServiceName"))
+        .left("NAME", |it| text(it, "rootTraceName"))
+        .text()
 }
 
 /// Adds the reason if a result is not complete.
@@ -158,14 +156,6 @@ fn hidden(count: usize, limit: usize) -> String {
         0 => String::new(),
         more => format!("{more} more series: raise --limit, or add `| topk({limit})`\n"),
     }
-}
-
-fn sum(values: &[Option<f64>]) -> f64 {
-    values
-        .iter()
-        .flatten()
-        .filter(|value| value.is_finite())
-        .sum()
 }
 
 /// Returns the labels of a series. For `__name__`, only the value is shown.

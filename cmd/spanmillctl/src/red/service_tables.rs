@@ -11,23 +11,7 @@ use api::tenants::MissingNode;
 
 use super::scrape::Services;
 use super::{Args, Kinds};
-use crate::text_table::{printable, table};
-
-/// The columns of tables with rates.
-const RATES: [&str; 8] = [
-    "SERVICE",
-    "REQUESTS/S",
-    "ERRORS/S",
-    "ERRORS",
-    "MEAN",
-    "P50",
-    "P95",
-    "P99",
-];
-/// The columns of tables with totals.
-const TOTALS: [&str; 8] = [
-    "SERVICE", "REQUESTS", "FAILED", "ERRORS", "MEAN", "P50", "P95", "P99",
-];
+use crate::text_table::{Table, printable};
 
 /// The longest period, in seconds, whose average counts as the current rate. A longer one means
 /// that spanmill had not recorded the activity of the tenant: that begins with the first request.
@@ -36,7 +20,8 @@ const LONGEST_PERIOD_SECONDS: f64 = 600.0;
 /// The number of service names that a message lists.
 const MAX_NAMES: usize = 20;
 
-type Row = [String; 8];
+/// A name and its requests; a heading has none.
+type Row = (String, Option<RequestStats>);
 
 /// Formats all services, busiest first, then databases and other systems without own spans.
 pub(super) fn services(response: &ServicesResponse) -> String {
@@ -45,8 +30,8 @@ pub(super) fn services(response: &ServicesResponse) -> String {
         let busiest = b.requests.per_second.total_cmp(&a.requests.per_second);
         a.kind.cmp(&b.kind).then(busiest).then(a.name.cmp(&b.name))
     });
-    let rows = services.into_iter().map(service_row).collect();
-    let mut text = table(RATES, &["SERVICE"], rows);
+    let rows: Vec<_> = services.into_iter().map(service_row).collect();
+    let mut text = rates_table(&rows);
     let is_idle = response
         .services
         .iter()
@@ -68,9 +53,7 @@ pub(super) fn service(response: &ServiceResponse, kinds: Kinds) -> String {
     let mut rows = vec![service_row(&response.service)];
     let mut add = |title: &str, more: Vec<Row>| {
         if !more.is_empty() {
-            let mut head = Row::default();
-            title.clone_into(&mut head[0]);
-            rows.extend([Row::default(), head]);
+            rows.extend([Row::default(), (title.to_owned(), None)]);
             rows.extend(more);
         }
     };
@@ -86,12 +69,12 @@ pub(super) fn service(response: &ServiceResponse, kinds: Kinds) -> String {
         });
         let edges = edges.into_iter();
         edges
-            .map(|edge| row(&name(other_side(edge), connection(edge)), &edge.requests))
+            .map(|edge| row(other_side(edge), connection(edge), edge.requests))
             .collect()
     };
     add("CALLED BY", edges(&response.callers, |edge| &edge.client));
     add("CALLS", edges(&response.callees, |edge| &edge.server));
-    let mut text = table(RATES, &["SERVICE"], rows);
+    let mut text = rates_table(&rows);
     let is_idle = response.service.requests.per_second == 0.0;
     text.push_str(&period(response.period_seconds, is_idle));
     if !other.is_empty() {
@@ -169,32 +152,25 @@ pub(super) fn unknown_service(wanted: &str, response: &ServicesResponse, args: &
 /// Formats the rates between two scrapes.
 pub(super) fn rates(services: &Services, elapsed: Duration) -> String {
     let seconds = elapsed.as_secs_f64().max(1e-9);
-    let rows = busiest_first(services, seconds);
-    let rows = rows.iter().map(|(name, requests)| row(name, requests));
-    let table = table(RATES, &["SERVICE"], rows.collect());
+    let table = rates_table(&busiest_first(services, seconds));
     format!("{table}(average of {seconds:.0} s, from one node)\n")
 }
 
 /// Formats totals since the start. `note` explains why there are no rates.
 pub(super) fn totals(services: &Services, note: &str) -> String {
-    let rows = busiest_first(services, 1.0);
-    let rows = rows.iter().map(|(name, requests)| {
-        let mut row = row(name, requests);
-        row[1] = format!("{:.0}", requests.per_second);
-        row[2] = format!("{:.0}", requests.errors_per_second);
-        row
-    });
-    let table = table(TOTALS, &["SERVICE"], rows.collect());
+    let table = table(&busiest_first(services, 1.0), ["REQUESTS", "FAILED"], 0);
     format!("{table}({note}: these are totals since the start, from one node)\n")
 }
 
-fn busiest_first(services: &Services, seconds: f64) -> Vec<(&str, RequestStats)> {
+fn busiest_first(services: &Services, seconds: f64) -> Vec<Row> {
     let services = services.0.iter();
     let mut services: Vec<_> = services
         .map(|(name, red)| (name.as_str(), red.requests(seconds)))
         .collect();
     services.sort_by(|a, b| b.1.per_second.total_cmp(&a.1.per_second).then(a.0.cmp(b.0)));
-    services
+    let rows = services.into_iter();
+    rows.map(|(name, requests)| (name.to_owned(), Some(requests)))
+        .collect()
 }
 
 fn service_row(service: &ServiceSummary) -> Row {
@@ -204,7 +180,7 @@ fn service_row(service: &ServiceSummary) -> Row {
         NodeKind::Queue => "queue",
         NodeKind::External => "external",
     };
-    row(&name(&service.name, kind), &service.requests)
+    row(&service.name, kind, service.requests)
 }
 
 fn endpoint_row(endpoint: &EndpointSummary) -> Row {
@@ -213,7 +189,7 @@ fn endpoint_row(endpoint: &EndpointSummary) -> Row {
         "SERVER" => String::new(),
         kind => kind.to_lowercase(),
     };
-    row(&name(&endpoint.name, &kind), &endpoint.requests)
+    row(&endpoint.name, &kind, endpoint.requests)
 }
 
 fn is_served(kind: &str) -> bool {
@@ -229,40 +205,52 @@ fn connection(edge: &EdgeSummary) -> &str {
     }
 }
 
-fn name(name: &str, kind: &str) -> String {
+fn row(name: &str, kind: &str, requests: RequestStats) -> Row {
     let name = if name.is_empty() { "(no name)" } else { name };
     match kind {
-        "" => name.to_owned(),
-        kind => format!("{name} ({kind})"),
+        "" => (name.to_owned(), Some(requests)),
+        kind => (format!("{name} ({kind})"), Some(requests)),
     }
 }
 
-fn row(name: &str, requests: &RequestStats) -> Row {
-    let errors = match requests.per_second > 0.0 {
-        true => {
-            let share = requests.errors_per_second / requests.per_second;
-            format!("{:.2}%", share * 100.0)
-        }
+fn rates_table(rows: &[Row]) -> String {
+    table(rows, ["REQUESTS/S", "ERRORS/S"], 2)
+}
+
+/// Formats rows, with these heads and decimals for the numbers of all and of failed requests.
+fn table(rows: &[Row], [all, failed]: [&str; 2], decimals: usize) -> String {
+    fn cell(text: impl Fn(RequestStats) -> String) -> impl Fn(&Row) -> String {
+        move |(_, requests)| requests.map_or_else(String::new, &text)
+    }
+    let number = |value: f64| format!("{value:.decimals$}");
+    let mean = |it: RequestStats| it.mean_seconds.map_or_else(|| "-".to_owned(), duration);
+    Table::of(rows)
+        .left("SERVICE", |(name, _)| name)
+        .right(all, cell(|it| number(it.per_second)))
+        .right(failed, cell(|it| number(it.errors_per_second)))
+        .right("ERRORS", cell(error_share))
+        .right("MEAN", cell(mean))
+        .right("P50", cell(|it| quantile(it, it.p50_seconds)))
+        .right("P95", cell(|it| quantile(it, it.p95_seconds)))
+        .right("P99", cell(|it| quantile(it, it.p99_seconds)))
+        .text()
+}
+
+fn error_share(requests: RequestStats) -> String {
+    let share = requests.errors_per_second / requests.per_second;
+    match requests.per_second > 0.0 {
+        true => format!("{:.2}%", share * 100.0),
         false => "-".to_owned(),
-    };
-    let quantile = |seconds: Option<f64>| match (seconds, requests.lowest_bound_seconds) {
+    }
+}
+
+fn quantile(requests: RequestStats, seconds: Option<f64>) -> String {
+    match (seconds, requests.lowest_bound_seconds) {
         (None, _) => "-".to_owned(),
         // The lowest bucket says nothing about where below its bound the quantile is.
         (Some(seconds), Some(bound)) if seconds <= bound => format!("<{}", duration(bound)),
         (Some(seconds), _) => duration(seconds),
-    };
-    [
-        name.to_owned(),
-        format!("{:.2}", requests.per_second),
-        format!("{:.2}", requests.errors_per_second),
-        errors,
-        requests
-            .mean_seconds
-            .map_or_else(|| "-".to_owned(), duration),
-        quantile(requests.p50_seconds),
-        quantile(requests.p95_seconds),
-        quantile(requests.p99_seconds),
-    ]
+    }
 }
 
 fn duration(seconds: f64) -> String {

@@ -2,9 +2,11 @@
 
 use std::fmt::Write as _;
 
-use api::tenants::{CountAndLimit, RemoteWriteSummary, TenantResponse, TenantsResponse};
+use api::tenants::{
+    CountAndLimit, DestinationSummary, RemoteWriteSummary, TenantResponse, TenantsResponse,
+};
 
-use crate::text_table::{add, missing, printable, size, table, time};
+use crate::text_table::{Table, missing, or_dash, printable, size, time};
 
 /// The stages of [`DiscardedSpans`](api::tenants::DiscardedSpans) before any processor.
 const BEFORE_PROCESSORS: [&str; 2] = ["distributor", "all"];
@@ -16,34 +18,17 @@ pub(super) fn list(response: &TenantsResponse) -> String {
         missing(&mut text, &response.missing);
         return text;
     }
-    let rows = response.tenants.iter().map(|tenant| {
-        let remote_write = tenant.remote_write.as_ref();
-        let discards = tenant.discards.iter();
-        let unseen = discards.filter(|of| BEFORE_PROCESSORS.contains(&of.stage.as_str()));
-        [
-            tenant.tenant.clone(),
-            tenant.series.active.to_string(),
-            limit(tenant.series.limit),
-            tenant.series.demand.to_string(),
-            format!("{:.1}", tenant.spans.per_second),
-            remote_write.map_or_else(|| "-".to_owned(), |of| seconds(longest_lag(of))),
-            remote_write.map_or_else(|| "-".to_owned(), |of| pending(of).to_string()),
-            unseen.map(|of| of.spans).sum::<u64>().to_string(),
-            tenant.processors.join(","),
-        ]
-    });
-    let heads = [
-        "TENANT",
-        "SERIES",
-        "LIMIT",
-        "DEMAND",
-        "SPANS/S",
-        "LAG",
-        "PENDING",
-        "DISCARDED",
-        "PROCESSORS",
-    ];
-    let mut text = table(heads, &["TENANT", "PROCESSORS"], rows.collect());
+    let mut text = Table::of(&response.tenants)
+        .left("TENANT", |it| &it.tenant)
+        .right("SERIES", |it| it.series.active)
+        .right("LIMIT", |it| limit(it.series.limit))
+        .right("DEMAND", |it| it.series.demand)
+        .right("SPANS/S", |it| format!("{:.1}", it.spans.per_second))
+        .right("LAG", |it| of_remote_write(it, longest_lag))
+        .right("PENDING", |it| of_remote_write(it, pending))
+        .right("DISCARDED", discarded_before_processors)
+        .left("PROCESSORS", |it| it.processors.join(","))
+        .text();
     for tenant in response
         .tenants
         .iter()
@@ -74,7 +59,7 @@ pub(super) fn one(tenant: &TenantResponse) -> String {
     };
     let rows = [
         ("tenant", tenant.tenant.clone()),
-        ("processors", none_if_empty(tenant.processors.join(", "))),
+        ("processors", or_dash(&tenant.processors.join(", "))),
         ("series", level(tenant.series)),
         ("label sets", level(tenant.label_sets)),
         (
@@ -99,86 +84,52 @@ pub(super) fn one(tenant: &TenantResponse) -> String {
     for (what, value) in rows {
         let _ = writeln!(text, "{what:<18}{value}");
     }
-    let discards = tenant.discards.iter().map(|discards| {
-        [
-            discards.stage.clone(),
-            discards.reason.clone(),
-            discards.spans.to_string(),
-        ]
-    });
-    add(
-        &mut text,
-        ["DISCARDED BY", "REASON", "SPANS"],
-        &["DISCARDED BY", "REASON"],
-        discards.collect(),
-    );
-    let labels = tenant.limited_labels.iter().map(|label| {
-        [
-            label.name.clone(),
-            label.demand.to_string(),
-            tenant.values_per_label_limit.to_string(),
-            label.limited_label_sets.to_string(),
-        ]
-    });
-    add(
-        &mut text,
-        ["LABEL", "VALUES", "LIMIT", "LIMITED LABEL SETS"],
-        &["LABEL"],
-        labels.collect(),
-    );
+    Table::of(&tenant.discards)
+        .left("DISCARDED BY", |it| &it.stage)
+        .left("REASON", |it| &it.reason)
+        .right("SPANS", |it| it.spans)
+        .append_to(&mut text);
+    Table::of(&tenant.limited_labels)
+        .left("LABEL", |it| &it.name)
+        .right("VALUES", |it| it.demand)
+        .right("LIMIT", |_| tenant.values_per_label_limit)
+        .right("LIMITED LABEL SETS", |it| it.limited_label_sets)
+        .append_to(&mut text);
     if let Some(remote_write) = &tenant.remote_write {
         destinations(&mut text, remote_write);
     }
-    let nodes = tenant.nodes.iter().map(|node| {
-        [
-            node.node.clone(),
-            node.series.to_string(),
-            format!("{:.1}", node.spans_per_second),
-        ]
-    });
-    add(
-        &mut text,
-        ["NODE", "SERIES", "SPANS/S"],
-        &["NODE"],
-        nodes.collect(),
-    );
+    Table::of(&tenant.nodes)
+        .left("NODE", |it| &it.node)
+        .right("SERIES", |it| it.series)
+        .right("SPANS/S", |it| format!("{:.1}", it.spans_per_second))
+        .append_to(&mut text);
     missing(&mut text, &tenant.missing);
     text
 }
 
 fn destinations(text: &mut String, remote_write: &RemoteWriteSummary) {
-    let rows = remote_write.destinations.iter().map(|destination| {
-        let dropped = destination.dropped_samples.iter();
-        let dropped: Vec<_> = dropped
-            .map(|(reason, samples)| format!("{samples} {reason}"))
-            .collect();
-        [
-            destination.name.clone(),
-            destination.pending_samples.to_string(),
-            seconds(destination.lag_seconds),
-            destination.failures.to_string(),
-            destination.sent_samples.to_string(),
-            none_if_empty(dropped.join(", ")),
-        ]
-    });
-    add(
-        text,
-        [
-            "DESTINATION",
-            "PENDING",
-            "LAG",
-            "FAILURES",
-            "SENT",
-            "DROPPED",
-        ],
-        &["DESTINATION", "DROPPED"],
-        rows.collect(),
-    );
-    let _ = writeln!(
-        text,
-        "\nspool on disk     {}",
-        size(remote_write.spool_bytes)
-    );
+    Table::of(&remote_write.destinations)
+        .left("DESTINATION", |it| &it.name)
+        .right("PENDING", |it| it.pending_samples)
+        .right("LAG", |it| seconds(it.lag_seconds))
+        .right("FAILURES", |it| it.failures)
+        .right("SENT", |it| it.sent_samples)
+        .left("DROPPED", dropped)
+        .append_to(text);
+    let spool = size(remote_write.spool_bytes);
+    let _ = writeln!(text, "\nspool on disk     {spool}");
+}
+
+fn dropped(destination: &DestinationSummary) -> String {
+    let dropped = destination.dropped_samples.iter();
+    let dropped = dropped.map(|(reason, samples)| format!("{samples} {reason}"));
+    or_dash(&dropped.collect::<Vec<_>>().join(", "))
+}
+
+fn discarded_before_processors(tenant: &TenantResponse) -> u64 {
+    let discards = tenant.discards.iter();
+    let unseen = discards.filter(|of| BEFORE_PROCESSORS.contains(&of.stage.as_str()));
+    unseen.map(|of| of.spans).sum()
 }
 
 fn level(level: CountAndLimit) -> String {
@@ -199,24 +150,19 @@ fn limit(limit: u64) -> String {
     }
 }
 
-fn none_if_empty(text: String) -> String {
-    match text.is_empty() {
-        true => "-".to_owned(),
-        false => text,
-    }
+fn of_remote_write(tenant: &TenantResponse, cell: fn(&[DestinationSummary]) -> String) -> String {
+    let remote_write = tenant.remote_write.as_ref();
+    remote_write.map_or_else(|| "-".to_owned(), |it| cell(&it.destinations))
 }
 
-fn longest_lag(remote_write: &RemoteWriteSummary) -> f64 {
-    let destinations = remote_write.destinations.iter();
-    let lags = destinations.map(|destination| destination.lag_seconds);
-    lags.fold(0.0, f64::max)
+fn longest_lag(destinations: &[DestinationSummary]) -> String {
+    let lags = destinations.iter().map(|it| it.lag_seconds);
+    seconds(lags.fold(0.0, f64::max))
 }
 
-fn pending(remote_write: &RemoteWriteSummary) -> u64 {
-    let destinations = remote_write.destinations.iter();
-    destinations
-        .map(|destination| destination.pending_samples)
-        .sum()
+fn pending(destinations: &[DestinationSummary]) -> String {
+    let samples = destinations.iter().map(|it| it.pending_samples);
+    samples.sum::<u64>().to_string()
 }
 
 fn seconds(seconds: f64) -> String {

@@ -4,7 +4,8 @@
 //! See <https://grafana.com/docs/agent/latest/static/configuration/traces-config/>.
 
 use super::destinations::{Destination, Naming};
-use super::{Converter, Processor};
+use super::exporters::report_scraping;
+use super::{Converter, Processor, report_second};
 use crate::ConvertError;
 use crate::Outcome::{Converted, NotNeeded, ToDo};
 use crate::setting::Setting;
@@ -17,22 +18,18 @@ impl Converter<'_> {
         let traces = root.get("traces").or(root.get("tempo"));
         let metrics = root.get("metrics").or(root.get("prometheus"));
         let mut first = None;
-        for instance in traces
-            .map(|traces| traces.items("configs"))
-            .unwrap_or_default()
-        {
+        for instance in instances(traces) {
             let span_metrics = instance.get("spanmetrics");
             let service_graphs = instance.get("service_graphs").filter(|block| {
-                let enabled = self.flag(block, "enabled");
+                let enabled = block.flag("enabled");
                 enabled
                     .inspect(|(setting, _)| setting.mark_reported())
                     .is_some_and(|(_, is)| is)
             });
             if span_metrics.or(service_graphs).is_none() {
-                self.report
-                    .add(NotNeeded, instance, "makes no metrics from spans");
+                instance.report(NotNeeded, "makes no metrics from spans");
             } else if let Some(first) = first {
-                self.report_second(instance, first);
+                report_second(instance, first);
             } else {
                 first = Some(instance);
                 if let Some(block) = span_metrics {
@@ -41,13 +38,10 @@ impl Converter<'_> {
                 }
                 match service_graphs {
                     Some(block) => self.agent_service_graphs(block),
-                    None => {
-                        self.report
-                            .each(NotNeeded, instance, &["service_graphs"], "is not enabled")
-                    }
+                    None => instance.report_keys(NotNeeded, &["service_graphs"], "is not enabled"),
                 }
                 if let (None, Some(block)) = (span_metrics, service_graphs) {
-                    self.report_scraping(block);
+                    report_scraping(block);
                 }
                 self.agent_pipeline(instance);
             }
@@ -58,10 +52,10 @@ impl Converter<'_> {
             return Err(ConvertError::unusable(self.input, message));
         }
         if let Some(metrics) = metrics {
-            self.skip_rest(metrics);
+            skip_rest(metrics);
         }
         let others = &["server", "logs", "loki", "integrations", "agent_management"];
-        self.report.each(NotNeeded, root, others, UNRELATED);
+        root.report_keys(NotNeeded, others, UNRELATED);
         self.close(root);
         Ok(())
     }
@@ -71,26 +65,19 @@ impl Converter<'_> {
         for receiver in receivers.into_iter().flat_map(Setting::children) {
             self.receiver(receiver.key.split('/').next().unwrap_or_default(), receiver);
         }
-        let report = &mut self.report;
         let advice = "may change attributes that become labels; for the same series keep it in \
                       the Agent, and add spanmill to its remote_write";
-        report.each(ToDo, instance, &["attributes", "scrape_configs"], advice);
+        instance.report_keys(ToDo, &["attributes", "scrape_configs"], advice);
         let advice = "the Agent counts spans before it samples, but its remote_write gets only the \
                       sampled ones; send spans to spanmill directly";
-        report.each(ToDo, instance, &["tail_sampling"], advice);
-        report.each(
+        instance.report_keys(ToDo, &["tail_sampling"], advice);
+        instance.report_keys(
             NotNeeded,
-            instance,
             &["load_balancing"],
             "spanmill routes by trace id itself",
         );
         let reason = "sends traces; keep it in the Agent, or see docs/forwarders.md";
-        report.each(
-            NotNeeded,
-            instance,
-            &["remote_write", "push_config"],
-            reason,
-        );
+        instance.report_keys(NotNeeded, &["remote_write", "push_config"], reason);
         let others = &[
             "name",
             "batch",
@@ -99,7 +86,7 @@ impl Converter<'_> {
             "prom_sd_operation_type",
             "prom_sd_pod_associations",
         ];
-        report.each(NotNeeded, instance, others, UNRELATED);
+        instance.report_keys(NotNeeded, others, UNRELATED);
     }
 
     fn agent_destination(&mut self, span_metrics: &Setting, metrics: Option<&Setting>) {
@@ -115,7 +102,7 @@ impl Converter<'_> {
         match (instance, span_metrics.get("handler_endpoint")) {
             (Some(name), _) => self.metrics_instance(name, metrics, &mut destination),
             (None, endpoint) => {
-                self.report_scraping(endpoint.unwrap_or(span_metrics));
+                report_scraping(endpoint.unwrap_or(span_metrics));
                 destination.naming = Naming {
                     has_suffixes: true,
                     is_scraped: true,
@@ -132,58 +119,54 @@ impl Converter<'_> {
         metrics: Option<&Setting>,
         destination: &mut Destination,
     ) {
-        let instances = metrics
-            .map(|metrics| metrics.items("configs"))
-            .unwrap_or_default();
+        let instances = instances(metrics);
         let is_named =
             |instance: &&&Setting| instance.get("name").and_then(Setting::scalar) == name.scalar();
         let Some((metrics, instance)) = metrics.zip(instances.iter().find(is_named)) else {
             let message = "is not in metrics.configs, so there is no destination; add one, see docs/remote-write.md";
-            return self.report.add(ToDo, name, message);
+            return name.report(ToDo, message);
         };
-        self.report
-            .add(Converted, name, "metrics_generator.storage.remote_write");
+        name.report(Converted, "metrics_generator.storage.remote_write");
         destination.endpoints = self.prometheus_endpoints(instance, "remote_write");
         if let Some(global) = metrics.get("global") {
             if destination.endpoints.is_empty() {
                 destination.endpoints = self.prometheus_endpoints(global, "remote_write");
             } else {
-                self.report.each(
-                    NotNeeded,
-                    global,
-                    &["remote_write"],
-                    "the instance has its own",
-                );
+                global.report_keys(NotNeeded, &["remote_write"], "the instance has its own");
             }
             for label in self.labels(global, "external_labels") {
                 if !destination.labels.iter().any(|(name, _)| *name == label.0) {
                     destination.labels.push(label);
                 }
             }
-            self.skip_rest(global);
+            skip_rest(global);
         }
         if destination.endpoints.is_empty() {
-            self.report.add(
+            name.report(
                 ToDo,
-                name,
                 "has no remote_write; add a destination, see docs/prometheus.md",
             );
         }
-        self.report.each(NotNeeded, instance, &["name"], UNRELATED);
-        self.skip_rest(instance);
+        instance.report_keys(NotNeeded, &["name"], UNRELATED);
+        skip_rest(instance);
         for other in instances.iter().filter(|other| other.path != instance.path) {
-            self.report.add(NotNeeded, other, UNRELATED);
+            other.report(NotNeeded, UNRELATED);
         }
     }
+}
 
-    /// Reports the settings of a block that were not asked for, which are about scraping.
-    fn skip_rest(&mut self, block: &Setting) {
-        for setting in block
-            .children()
-            .iter()
-            .filter(|setting| !block.knows(&setting.key))
-        {
-            self.report.add(NotNeeded, setting, UNRELATED);
-        }
+/// Reports the settings of a block that were not asked for, which are about scraping.
+fn skip_rest(block: &Setting) {
+    for setting in block
+        .children()
+        .iter()
+        .filter(|setting| !block.knows(&setting.key))
+    {
+        setting.report(NotNeeded, UNRELATED);
     }
+}
+
+/// Returns the instances of the block `traces` or `metrics`.
+fn instances(block: Option<&Setting>) -> Vec<&Setting> {
+    block.map_or_else(Vec::new, |block| block.items("configs"))
 }

@@ -1,6 +1,7 @@
 //! Converts the connection settings and credentials of exporters.
 
 use super::Converter;
+use super::processors::report_undefined;
 use super::rules::Rule::{
     self, Block, Blocks, Merged, Renamed, RenamedBlock, Scalars, Texts, Unneeded, Unsupported,
 };
@@ -55,7 +56,7 @@ pub(super) const CLIENT_TLS: Rule = RenamedBlock(
         Renamed("ca_pem", "ca"),
         Renamed("cert_pem", "cert"),
         Renamed("key_pem", "key"),
-        Renamed("server_name", "server_name"),
+        Texts(&["server_name"]),
         Renamed("server_name_override", "server_name"),
         Scalars(&["insecure_skip_verify"]),
         Unneeded(&["insecure"], "the scheme of the URL decides about TLS"),
@@ -170,66 +171,6 @@ pub(super) const PROMETHEUS_CLIENT: &[Rule] = &[
 ];
 
 impl Converter<'_> {
-    /// Moves an `Authorization` header to `authorization`, which spanmill requires for it.
-    pub(super) fn authorization_header(&mut self, client: &Setting, endpoint: &mut Yaml) {
-        let is_authorization = |name: &str| name.eq_ignore_ascii_case("authorization");
-        let mut written = client
-            .get("headers")
-            .into_iter()
-            .flat_map(Setting::children);
-        let (Some(setting), Some(Yaml::Map(headers))) = (
-            written.find(|header| is_authorization(&header.key)),
-            endpoint.get("headers"),
-        ) else {
-            return;
-        };
-        let (found, others): (Vec<_>, Vec<_>) = headers
-            .iter()
-            .cloned()
-            .partition(|(name, _)| is_authorization(name));
-        match endpoint {
-            Yaml::Map(entries) if others.is_empty() => entries.retain(|(key, _)| key != "headers"),
-            _ => endpoint.set("headers", Yaml::Map(others)),
-        }
-        let Some((_, Yaml::Text(value))) = found.first() else {
-            return;
-        };
-        // A space in the default of a variable does not end the scheme.
-        match value
-            .split_once(' ')
-            .filter(|(scheme, _)| !scheme.contains("${"))
-        {
-            Some((scheme, credentials)) => {
-                endpoint.set("authorization.type", scheme);
-                endpoint.set("authorization.credentials", credentials);
-                self.report
-                    .add(Converted, setting, format!("{ENDPOINT}.authorization"));
-            }
-            None => {
-                endpoint.set("authorization.credentials", Yaml::text(value));
-                let message = "became authorization.credentials, which is sent after \"Bearer\"; \
-                               if the value starts with a scheme, move that to authorization.type";
-                self.report.add(ToDo, setting, message);
-            }
-        }
-    }
-
-    pub(super) fn tls_versions(&mut self, client: &Setting, endpoint: &mut Yaml) {
-        let parse = |version: &str| {
-            let is_known = ["1.0", "1.1", "1.2", "1.3"].contains(&version);
-            is_known.then(|| format!("TLS{}", version.replace('.', "")))
-        };
-        for key in ["min_version", "max_version"] {
-            if let Some(setting) = client.get("tls").and_then(|tls| tls.get(key))
-                && let Some(version) = self.parse(setting, "a TLS version such as 1.2", parse)
-            {
-                endpoint.set(&format!("tls_config.{key}"), version);
-                self.report
-                    .add(Converted, setting, format!("{ENDPOINT}.tls_config.{key}"));
-            }
-        }
-    }
-
     /// Converts the extension that a client's `auth` names.
     pub(super) fn authenticator(
         &mut self,
@@ -245,7 +186,7 @@ impl Converter<'_> {
             _ => auth.get("authenticator").and_then(Setting::scalar),
         };
         let Some(extension) = name.and_then(|name| pipeline.extension(name)) else {
-            return self.report_undefined(auth);
+            return report_undefined(auth);
         };
         let (key, rules): (_, &[Rule]) = match extension.kind.as_str() {
             "basicauth" | "basic" => (
@@ -291,14 +232,69 @@ impl Converter<'_> {
             _ => {
                 let message = "no equivalent, left out; give the destination headers or other \
                                credentials, see docs/remote-write-credentials.md";
-                self.report.add(ToDo, extension.settings, message);
+                extension.settings.report(ToDo, message);
                 return auth.mark_reported();
             }
         };
         let (name, mut block) = (format!("{ENDPOINT}.{key}"), Yaml::EMPTY);
         self.apply(extension.settings, rules, &mut block, &name);
         endpoint.set(key, block);
-        self.report.add(Converted, auth, name);
+        auth.report(Converted, name);
         self.close(extension.settings);
+    }
+}
+
+/// Moves an `Authorization` header to `authorization`, which spanmill requires for it.
+pub(super) fn authorization_header(client: &Setting, endpoint: &mut Yaml) {
+    let is_authorization = |name: &str| name.eq_ignore_ascii_case("authorization");
+    let mut written = client.children_of("headers").iter();
+    let (Some(setting), Some(Yaml::Map(headers))) = (
+        written.find(|header| is_authorization(&header.key)),
+        endpoint.get("headers"),
+    ) else {
+        return;
+    };
+    let (found, others): (Vec<_>, Vec<_>) = headers
+        .iter()
+        .cloned()
+        .partition(|(name, _)| is_authorization(name));
+    match endpoint {
+        Yaml::Map(entries) if others.is_empty() => entries.retain(|(key, _)| key != "headers"),
+        _ => endpoint.set("headers", Yaml::Map(others)),
+    }
+    let Some((_, Yaml::Text(value))) = found.first() else {
+        return;
+    };
+    // A space in the default of a variable does not end the scheme.
+    match value
+        .split_once(' ')
+        .filter(|(scheme, _)| !scheme.contains("${"))
+    {
+        Some((scheme, credentials)) => {
+            endpoint.set("authorization.type", scheme);
+            endpoint.set("authorization.credentials", credentials);
+            setting.report(Converted, format!("{ENDPOINT}.authorization"));
+        }
+        None => {
+            endpoint.set("authorization.credentials", Yaml::text(value));
+            let message = "became authorization.credentials, which is sent after \"Bearer\"; \
+                           if the value starts with a scheme, move that to authorization.type";
+            setting.report(ToDo, message);
+        }
+    }
+}
+
+pub(super) fn tls_versions(client: &Setting, endpoint: &mut Yaml) {
+    let parse = |version: &str| {
+        let is_known = ["1.0", "1.1", "1.2", "1.3"].contains(&version);
+        is_known.then(|| format!("TLS{}", version.replace('.', "")))
+    };
+    for key in ["min_version", "max_version"] {
+        if let Some(tls) = client.get("tls")
+            && let Some((setting, version)) = tls.read(key, "a TLS version such as 1.2", parse)
+        {
+            endpoint.set(&format!("tls_config.{key}"), version);
+            setting.report(Converted, format!("{ENDPOINT}.tls_config.{key}"));
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! Each old component has its own exporters, but spanmill sends all series to all destinations.
 //! Relabelling rules restore the differences.
 
+use super::processors::report_metrics_processor;
 use super::span_metrics::joined;
 use super::{Converter, Processor};
 use crate::Outcome::{Converted, ToDo};
@@ -53,15 +54,15 @@ impl Converter<'_> {
         if downstream.routes.is_empty() {
             let message = "its metrics reach no exporter in this file; add a destination, see \
                            docs/prometheus.md";
-            self.report.remark(ToDo, source, message);
+            source.remark(ToDo, message);
         }
         for component in &downstream.processors {
-            self.metrics_processor(component);
+            report_metrics_processor(component);
         }
         for component in &downstream.reached_twice {
             let message = "gets the same metrics in several ways, of which the shortest was \
                            converted; check the others";
-            self.report.remark(ToDo, component.settings, message);
+            component.settings.remark(ToDo, message);
         }
         for route in &downstream.routes {
             let exporter = route.exporter.settings;
@@ -74,7 +75,7 @@ impl Converter<'_> {
                          first; check the write_relabel_configs",
                         exporter.path
                     );
-                    self.report.remark(ToDo, source, message);
+                    source.remark(ToDo, message);
                 }
                 for via in route.via.iter().filter(|via| !via.settings.is_reported()) {
                     let message = format!(
@@ -82,7 +83,7 @@ impl Converter<'_> {
                          route; put what it changes into write_relabel_configs",
                         exporter.path
                     );
-                    self.report.add(ToDo, via.settings, message);
+                    via.settings.report(ToDo, message);
                 }
             } else if let Some(mut destination) = self.exporter(pipeline, route) {
                 destination.processors.push(processor);

@@ -1,8 +1,11 @@
 //! Converts the exporters of metrics: remote write, scraping and OTLP.
 
 use super::Converter;
-use super::credentials::{CLIENT_TLS, ENDPOINT, PROMETHEUS_CLIENT, RELABEL};
+use super::credentials::{
+    CLIENT_TLS, ENDPOINT, PROMETHEUS_CLIENT, RELABEL, authorization_header, tls_versions,
+};
 use super::destinations::{Destination, Naming};
+use super::processors::report_undefined;
 use super::rules::Rule::{self, Renamed, Texts, Unneeded};
 use super::span_metrics::sanitized;
 use crate::Outcome::{Converted, Differs, NotNeeded, ToDo};
@@ -95,15 +98,13 @@ impl Converter<'_> {
                         "remote_write[].write_relabel_configs[]",
                     );
                     destination.rules.extend(rules);
-                    self.report.each(
+                    via.settings.report_keys(
                         NotNeeded,
-                        via.settings,
                         &["max_cache_size"],
                         "spanmill has no such cache",
                     );
-                    self.report.remark(
+                    via.settings.remark(
                         Differs,
-                        via.settings,
                         "as write_relabel_configs, these rules also see external labels",
                     );
                     self.close(via.settings);
@@ -117,7 +118,7 @@ impl Converter<'_> {
             "prometheus.remote_write" => {
                 destination.labels = self.labels(exporter, "external_labels");
                 destination.endpoints = self.prometheus_endpoints(exporter, "endpoint");
-                self.report.each(NotNeeded, exporter, &["wal"], SPOOL);
+                exporter.report_keys(NotNeeded, &["wal"], SPOOL);
             }
             "prometheusremotewrite" => {
                 self.collector_remote_write(pipeline, exporter, &mut destination)
@@ -128,15 +129,11 @@ impl Converter<'_> {
                 destination.endpoints.extend(endpoint);
             }
             "debug" | "logging" | "nop" => {
-                self.report.add(
-                    NotNeeded,
-                    exporter,
-                    "spanmill shows its series at /metrics/generated",
-                );
+                exporter.report(NotNeeded, "spanmill shows its series at /metrics/generated");
                 return None;
             }
             _ if route.exporter.role == Role::Undefined => {
-                self.report_undefined(exporter);
+                report_undefined(exporter);
                 return None;
             }
             _ => {
@@ -145,7 +142,7 @@ impl Converter<'_> {
                     "spanmill has no such exporter; keep it in {program}, and send the metrics \
                      there with a remote_write entry that has protocol: otlp-grpc"
                 );
-                self.report.add(ToDo, exporter, message);
+                exporter.report(ToDo, message);
                 return None;
             }
         }
@@ -159,7 +156,7 @@ impl Converter<'_> {
         for item in block.items(key) {
             let mut endpoint = Yaml::EMPTY;
             self.apply(item, PROMETHEUS_CLIENT, &mut endpoint, ENDPOINT);
-            self.authorization_header(item, &mut endpoint);
+            authorization_header(item, &mut endpoint);
             endpoints.push(endpoint);
         }
         endpoints
@@ -170,34 +167,32 @@ impl Converter<'_> {
             return Vec::new();
         };
         let message = "registry.external_labels, or write_relabel_configs if destinations differ";
-        self.report.add(Converted, labels, message);
+        labels.report(Converted, message);
         let label = |label: &Setting| Some((sanitized(&label.key), Yaml::Text(self.text(label)?)));
         labels.children().iter().filter_map(label).collect()
     }
 
     /// Converts `otelcol.exporter.prometheus`, which turns OTLP metrics into series.
     fn alloy_translation(&mut self, exporter: &Setting, naming: &mut Naming) {
-        self.suffixes(exporter, naming);
-        self.target_info(exporter, "include_target_info", naming);
-        self.resource_labels(exporter, "resource_to_telemetry_conversion");
-        match self.flag(exporter, "include_scope_labels") {
-            Some((setting, false)) => self.report.add(Converted, setting, "spanmill's default"),
+        suffixes(exporter, naming);
+        target_info(exporter, "include_target_info", naming);
+        resource_labels(exporter, "resource_to_telemetry_conversion");
+        match exporter.flag("include_scope_labels") {
+            Some((setting, false)) => setting.report(Converted, "spanmill's default"),
             found => {
                 let message =
                     "may add the labels otel_scope_name and otel_scope_version; spanmill does not";
-                self.report.remark(Differs, exporter, message);
+                exporter.remark(Differs, message);
                 found.inspect(|(setting, _)| setting.mark_reported());
             }
         }
-        self.report.each(
+        exporter.report_keys(
             Differs,
-            exporter,
             &["include_scope_info"],
             "spanmill has no otel_scope_info",
         );
-        self.report.each(
+        exporter.report_keys(
             NotNeeded,
-            exporter,
             &["gc_frequency", "honor_metadata"],
             "spanmill has no such setting, and does not need it",
         );
@@ -212,7 +207,7 @@ impl Converter<'_> {
     ) {
         self.collector_naming(exporter, &mut destination.naming);
         if let Some(block) = exporter.get("target_info") {
-            self.target_info(block, "enabled", &mut destination.naming);
+            target_info(block, "enabled", &mut destination.naming);
         }
         destination.labels = self.labels(exporter, "external_labels");
         let mut endpoint = Yaml::EMPTY;
@@ -230,7 +225,7 @@ impl Converter<'_> {
             "disable_scope_info",
             "send_metadata",
         ];
-        self.report.each(Differs, exporter, extras, "spanmill sends no _created series and no scope info, and metadata only in protocol 2.0");
+        exporter.report_keys(Differs, extras, "spanmill sends no _created series and no scope info, and metadata only in protocol 2.0");
         destination.endpoints.push(endpoint);
     }
 
@@ -238,37 +233,25 @@ impl Converter<'_> {
         self.collector_naming(exporter, &mut destination.naming);
         destination.naming.is_scraped = true;
         destination.labels = self.labels(exporter, "const_labels");
-        self.report_scraping(exporter.get("endpoint").unwrap_or(exporter));
+        report_scraping(exporter.get("endpoint").unwrap_or(exporter));
         let keys = &[
             "send_timestamps",
             "enable_open_metrics",
             "without_scope_info",
             "sending_queue",
         ];
-        self.report.each(
+        exporter.report_keys(
             NotNeeded,
-            exporter,
             keys,
             "spanmill negotiates the format, and adds neither timestamps nor scope labels",
         );
-        self.report.each(
+        exporter.report_keys(
             Differs,
-            exporter,
             &["metric_expiration"],
             "series end after registry.stale_duration without spans",
         );
         let advice = "left out; protect /metrics/generated as docs/authentication.md describes";
-        self.report.each(ToDo, exporter, &["tls", "auth"], advice);
-    }
-
-    pub(super) fn report_scraping(&mut self, endpoint: &Setting) {
-        let message = "let Prometheus scrape /metrics/generated on port 3200, and set \
-                       server.http_listen_address if it is on another host; keep honor_labels as it \
-                       is in the old scrape job; see docs/prometheus.md";
-        self.report.remark(ToDo, endpoint, message);
-        if endpoint.children().is_empty() {
-            endpoint.mark_reported();
-        }
+        exporter.report_keys(ToDo, &["tls", "auth"], advice);
     }
 
     fn otlp(&mut self, pipeline: &Pipeline<'_>, exporter: &Setting, is_grpc: bool) -> Option<Yaml> {
@@ -278,25 +261,20 @@ impl Converter<'_> {
         };
         let (full, base) = (exporter.get("metrics_endpoint"), client.get("endpoint"));
         let Some((setting, mut url)) = full.or(base).and_then(|s| Some((s, self.text(s)?))) else {
-            self.report.add(
-                ToDo,
-                exporter,
-                "has no endpoint, left out; add one and convert again",
-            );
+            exporter.report(ToDo, "has no endpoint, left out; add one and convert again");
             return None;
         };
-        self.report
-            .add(Converted, setting, format!("{ENDPOINT}.url"));
+        setting.report(Converted, format!("{ENDPOINT}.url"));
         if is_grpc && !url.starts_with("http://") && !url.starts_with("https://") {
             let tls = client.get("tls");
             let is_plain = tls
-                .and_then(|tls| self.flag(tls, "insecure"))
+                .and_then(|tls| tls.flag("insecure"))
                 .is_some_and(|(_, is)| is);
             let scheme = if is_plain { "http" } else { "https" };
             if url.starts_with("${") {
                 let message =
                     format!("{scheme}:// was put in front; remove it if the variable has a scheme");
-                self.report.add(ToDo, setting, message);
+                setting.report(ToDo, message);
             }
             url = format!("{scheme}://{}", url.trim_start_matches("dns:///"));
         } else if !is_grpc && full.is_none() {
@@ -309,32 +287,26 @@ impl Converter<'_> {
         self.apply(client, DELIVERY, &mut endpoint, ENDPOINT);
         self.connection(pipeline, client, &mut endpoint);
         let others = &["traces_endpoint", "logs_endpoint", "profiles_endpoint"];
-        self.report
-            .each(NotNeeded, exporter, others, "is not for metrics");
-        full.and(base).inspect(|base| {
-            self.report
-                .add(NotNeeded, base, "metrics_endpoint replaces it")
-        });
+        exporter.report_keys(NotNeeded, others, "is not for metrics");
+        full.and(base)
+            .inspect(|base| base.report(NotNeeded, "metrics_endpoint replaces it"));
         let message = "spanmill's OTLP has the names and labels of its Prometheus series, and other \
                        resource attributes only in target_info; check the names in the backend";
-        self.report.remark(Differs, exporter, message);
+        exporter.remark(Differs, message);
         Some(endpoint)
     }
 
     fn connection(&mut self, pipeline: &Pipeline<'_>, client: &Setting, endpoint: &mut Yaml) {
         self.apply(client, CONNECTION, endpoint, ENDPOINT);
-        self.tls_versions(client, endpoint);
-        self.authorization_header(client, endpoint);
+        tls_versions(client, endpoint);
+        authorization_header(client, endpoint);
         self.authenticator(pipeline, client, endpoint);
     }
 
     fn collector_naming(&mut self, exporter: &Setting, naming: &mut Naming) {
-        if let Some(setting) = exporter.get("namespace")
-            && let Some(namespace) = self.text(setting)
-        {
+        if let Some((setting, namespace)) = self.text_at(exporter, "namespace") {
             naming.namespace = sanitized(&namespace);
-            self.report
-                .add(Converted, setting, "the start of span_metrics.namespace");
+            setting.report(Converted, "the start of span_metrics.namespace");
         }
         if exporter
             .get("add_metric_suffixes")
@@ -343,59 +315,67 @@ impl Converter<'_> {
         {
             let message = "names end with _total and the unit, as is the default today; for a \
                            Collector that adds no suffixes, write add_metric_suffixes: false and convert again";
-            self.report.remark(Differs, exporter, message);
+            exporter.remark(Differs, message);
         }
-        self.suffixes(exporter, naming);
+        suffixes(exporter, naming);
         if let Some(block) = exporter.get("resource_to_telemetry_conversion") {
-            self.resource_labels(block, "enabled");
+            resource_labels(block, "enabled");
         }
     }
+}
 
-    fn suffixes(&mut self, exporter: &Setting, naming: &mut Naming) {
-        const NAMES: &str = "the metric names in span_metrics";
-        if let Some((setting, is_on)) = self.flag(exporter, "add_metric_suffixes") {
-            naming.has_suffixes = is_on;
-            self.report.add(Converted, setting, NAMES);
-        }
-        let parse = |strategy: &str| match strategy {
-            "UnderscoreEscapingWithSuffixes" => Some((true, true)),
-            "UnderscoreEscapingWithoutSuffixes" => Some((true, false)),
-            "NoUTF8EscapingWithSuffixes" => Some((false, true)),
-            "NoTranslation" => Some((false, false)),
-            _ => None,
-        };
-        if let Some(setting) = exporter.get("translation_strategy")
-            && let Some((escapes, has_suffixes)) = self.parse(setting, "a known strategy", parse)
-        {
-            naming.has_suffixes = has_suffixes;
-            match escapes {
-                true => self.report.add(Converted, setting, NAMES),
-                false => self.report.add(
-                    ToDo,
-                    setting,
-                    "spanmill replaces dots in names by underscores; change the queries",
-                ),
-            }
+pub(super) fn report_scraping(endpoint: &Setting) {
+    let message = "let Prometheus scrape /metrics/generated on port 3200, and set \
+                   server.http_listen_address if it is on another host; keep honor_labels as it \
+                   is in the old scrape job; see docs/prometheus.md";
+    endpoint.remark(ToDo, message);
+    if endpoint.children().is_empty() {
+        endpoint.mark_reported();
+    }
+}
+
+fn suffixes(exporter: &Setting, naming: &mut Naming) {
+    const NAMES: &str = "the metric names in span_metrics";
+    if let Some((setting, is_on)) = exporter.flag("add_metric_suffixes") {
+        naming.has_suffixes = is_on;
+        setting.report(Converted, NAMES);
+    }
+    let parse = |strategy: &str| match strategy {
+        "UnderscoreEscapingWithSuffixes" => Some((true, true)),
+        "UnderscoreEscapingWithoutSuffixes" => Some((true, false)),
+        "NoUTF8EscapingWithSuffixes" => Some((false, true)),
+        "NoTranslation" => Some((false, false)),
+        _ => None,
+    };
+    if let Some((setting, (escapes, has_suffixes))) =
+        exporter.read("translation_strategy", "a known strategy", parse)
+    {
+        naming.has_suffixes = has_suffixes;
+        match escapes {
+            true => setting.report(Converted, NAMES),
+            false => setting.report(
+                ToDo,
+                "spanmill replaces dots in names by underscores; change the queries",
+            ),
         }
     }
+}
 
-    fn target_info(&mut self, block: &Setting, key: &'static str, naming: &mut Naming) {
-        if let Some((setting, is_on)) = self.flag(block, key) {
-            naming.has_target_info = is_on;
-            self.report
-                .add(Converted, setting, "span_metrics.enable_target_info");
-        }
+fn target_info(block: &Setting, key: &'static str, naming: &mut Naming) {
+    if let Some((setting, is_on)) = block.flag(key) {
+        naming.has_target_info = is_on;
+        setting.report(Converted, "span_metrics.enable_target_info");
     }
+}
 
-    fn resource_labels(&mut self, block: &Setting, key: &'static str) {
-        match self.flag(block, key) {
-            Some((setting, true)) => {
-                let message = "no equivalent: spanmill does not make labels of all resource \
-                               attributes; add those that you query to span_metrics.dimensions";
-                self.report.add(ToDo, setting, message);
-            }
-            Some((setting, false)) => self.report.add(Converted, setting, "spanmill's default"),
-            None => {}
+fn resource_labels(block: &Setting, key: &'static str) {
+    match block.flag(key) {
+        Some((setting, true)) => {
+            let message = "no equivalent: spanmill does not make labels of all resource \
+                           attributes; add those that you query to span_metrics.dimensions";
+            setting.report(ToDo, message);
         }
+        Some((setting, false)) => setting.report(Converted, "spanmill's default"),
+        None => {}
     }
 }

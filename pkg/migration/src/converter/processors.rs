@@ -30,7 +30,7 @@ impl Converter<'_> {
         if components.is_empty() {
             let message = "gets no spans in this file; check other files for receivers, samplers \
                            and processors before it";
-            self.report.remark(ToDo, source, message);
+            source.remark(ToDo, message);
         }
         for component in components {
             let kind = component.kind.as_str();
@@ -42,13 +42,14 @@ impl Converter<'_> {
                     continue;
                 }
                 Role::Undefined => {
-                    self.report_undefined(component.settings);
+                    report_undefined(component.settings);
                     continue;
                 }
                 _ if Processor::of(component).is_some() => continue,
                 _ if NEUTRAL.contains(&kind) => {
-                    self.report
-                        .add(NotNeeded, component.settings, "does not change the series");
+                    component
+                        .settings
+                        .report(NotNeeded, "does not change the series");
                     continue;
                 }
                 _ if SAMPLERS.contains(&kind) => {
@@ -63,72 +64,72 @@ impl Converter<'_> {
             let message = format!(
                 "{effect}; for the same series keep it in {program}, and send spans to spanmill after it"
             );
-            self.report.add(ToDo, component.settings, message);
+            component.settings.report(ToDo, message);
         }
     }
+}
 
-    /// Reports a component between the one that makes metrics and an exporter.
-    pub(super) fn metrics_processor(&mut self, component: &Component<'_>) {
-        let (outcome, message) = match component.kind.as_str() {
-            // These are converted with their exporter.
-            "otelcol.exporter.prometheus" | "prometheus.relabel" => return,
-            kind if NEUTRAL.contains(&kind) => (NotNeeded, "does not change the series"),
-            "deltatocumulative" => (NotNeeded, "spanmill's series are cumulative"),
-            "cumulativetodelta" => (
-                Differs,
-                "OTLP destinations get temporality: delta, for all metrics",
-            ),
-            "filter" | "routing" => (
+/// Reports a component between the one that makes metrics and an exporter.
+pub(super) fn report_metrics_processor(component: &Component<'_>) {
+    let (outcome, message) = match component.kind.as_str() {
+        // These are converted with their exporter.
+        "otelcol.exporter.prometheus" | "prometheus.relabel" => return,
+        kind if NEUTRAL.contains(&kind) => (NotNeeded, "does not change the series"),
+        "deltatocumulative" => (NotNeeded, "spanmill's series are cumulative"),
+        "cumulativetodelta" => (
+            Differs,
+            "OTLP destinations get temporality: delta, for all metrics",
+        ),
+        "filter" | "routing" => (
+            ToDo,
+            "may drop generated metrics, and is left out; drop them with write_relabel_configs",
+        ),
+        _ => (
+            ToDo,
+            "may change the generated metrics, and is left out; use span_metrics.dimensions to \
+             copy attributes to labels, registry.external_labels for constant labels, and \
+             docs/metric-names.md or write_relabel_configs to rename",
+        ),
+    };
+    component.settings.report(outcome, message);
+}
+
+pub(super) fn report_undefined(reference: &Setting) {
+    let message = "names a component that is not in this file, or cannot be evaluated; put \
+                   all components into one file, name them directly, and convert again";
+    reference.report(ToDo, message);
+}
+
+/// Reports a component unless it has a note already.
+pub(super) fn report_unrelated(component: &Component<'_>) {
+    let kind = component.kind.as_str();
+    let (outcome, message) = match component.role {
+        _ if component.settings.is_reported() => return,
+        Role::Undefined => return,
+        Role::Other
+            if kind == "declare"
+                || kind == "foreach"
+                || kind.starts_with("import.")
+                || kind.starts_with("module.") =>
+        {
+            (
                 ToDo,
-                "may drop generated metrics, and is left out; drop them with write_relabel_configs",
-            ),
-            _ => (
-                ToDo,
-                "may change the generated metrics, and is left out; use span_metrics.dimensions to \
-                 copy attributes to labels, registry.external_labels for constant labels, and \
-                 docs/metric-names.md or write_relabel_configs to rename",
-            ),
-        };
-        self.report.add(outcome, component.settings, message);
-    }
-
-    pub(super) fn report_undefined(&mut self, reference: &Setting) {
-        let message = "names a component that is not in this file, or cannot be evaluated; put \
-                       all components into one file, name them directly, and convert again";
-        self.report.add(ToDo, reference, message);
-    }
-
-    /// Reports a component unless it has a note already.
-    pub(super) fn unrelated(&mut self, component: &Component<'_>) {
-        let kind = component.kind.as_str();
-        let (outcome, message) = match component.role {
-            _ if component.settings.is_reported() => return,
-            Role::Undefined => return,
-            Role::Other
-                if kind == "declare"
-                    || kind == "foreach"
-                    || kind.starts_with("import.")
-                    || kind.starts_with("module.") =>
-            {
-                (
-                    ToDo,
-                    "modules are not read; check whether this one handles spans or their metrics",
-                )
-            }
-            Role::Exporter if kind == "loadbalancing" => (
-                NotNeeded,
-                "spanmill routes by trace id itself; components before a load balancer were not examined",
-            ),
-            Role::Exporter => (
-                NotNeeded,
-                "gets none of the converted metrics; keep it for other data",
-            ),
-            _ if SAMPLERS.contains(&kind) => (
-                NotNeeded,
-                "does not sample the spans of the metrics; send spans to spanmill before it",
-            ),
-            _ => (NotNeeded, "is not on the way of the converted metrics"),
-        };
-        self.report.add(outcome, component.settings, message);
-    }
+                "modules are not read; check whether this one handles spans or their metrics",
+            )
+        }
+        Role::Exporter if kind == "loadbalancing" => (
+            NotNeeded,
+            "spanmill routes by trace id itself; components before a load balancer were not examined",
+        ),
+        Role::Exporter => (
+            NotNeeded,
+            "gets none of the converted metrics; keep it for other data",
+        ),
+        _ if SAMPLERS.contains(&kind) => (
+            NotNeeded,
+            "does not sample the spans of the metrics; send spans to spanmill before it",
+        ),
+        _ => (NotNeeded, "is not on the way of the converted metrics"),
+    };
+    component.settings.report(outcome, message);
 }

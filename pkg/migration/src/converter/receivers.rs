@@ -113,7 +113,7 @@ impl Converter<'_> {
             let message = format!(
                 "spanmill has no such receiver; keep it in {program}, and pass its spans on with OTLP"
             );
-            return self.report.add(ToDo, receiver, message);
+            return receiver.report(ToDo, message);
         }
         if let [(_, "", port)] = listeners[..] {
             self.listener(receiver, kind, "", port);
@@ -130,8 +130,7 @@ impl Converter<'_> {
         }
         let advice =
             "spanmill serves no sampling strategies; keep this receiver if clients ask for them";
-        self.report
-            .each(ToDo, receiver, &["remote_sampling"], advice);
+        receiver.report_keys(ToDo, &["remote_sampling"], advice);
         self.close(receiver);
     }
 
@@ -147,23 +146,22 @@ impl Converter<'_> {
         }
         if self.receivers.get(&path).is_some() {
             let message = "left out: spanmill has one listener for each protocol; send these spans to that one";
-            return self.report.add(ToDo, listener, message);
+            return listener.report(ToDo, message);
         }
         let name = format!("distributor.receivers.{path}");
-        self.report.remark(Converted, listener, &name);
+        listener.remark(Converted, &name);
         let address = self.address(listener, port);
         let mut block = Yaml::map([("endpoint", Yaml::Text(address))]);
         self.apply(listener, rules, &mut block, &name);
         let parse = |text: &str| ByteSize::parse(text).ok();
-        if let Some(setting) = listener.get("max_recv_msg_size")
-            && let Some(size) = self.parse(setting, "a size such as 4MiB", parse)
+        if let Some((setting, size)) =
+            listener.read("max_recv_msg_size", "a size such as 4MiB", parse)
         {
             block.set(
                 "max_recv_msg_size_mib",
                 Yaml::plain(size.as_u64().div_ceil(1 << 20)),
             );
-            self.report
-                .add(Converted, setting, format!("{name}.max_recv_msg_size_mib"));
+            setting.report(Converted, format!("{name}.max_recv_msg_size_mib"));
         }
         self.receivers.set(&path, block);
     }
@@ -178,7 +176,7 @@ impl Converter<'_> {
                 }
                 let message = "has no endpoint, so spanmill listens on loopback; older Collectors \
                            listen on all interfaces";
-                self.report.remark(Differs, listener, message);
+                listener.remark(Differs, message);
                 format!("127.0.0.1:{port}")
             });
         endpoint.inspect(|endpoint| endpoint.mark_reported());
@@ -188,13 +186,12 @@ impl Converter<'_> {
         if let Some(auth) = listener.get("auth") {
             let message = "left out, so the listener is on loopback; set up docs/authentication.md \
                            before you open it";
-            self.report.add(ToDo, auth, message);
+            auth.report(ToDo, message);
             return loopback.unwrap_or(address);
         }
         match loopback {
             Some(loopback) if !self.input.keep_listen_addresses => {
-                self.report
-                    .remark(ToDo, subject, listen_address::moved(&address, &loopback));
+                subject.remark(ToDo, listen_address::moved(&address, &loopback));
                 loopback
             }
             _ => address,

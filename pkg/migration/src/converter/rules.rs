@@ -57,8 +57,7 @@ impl Converter<'_> {
                     for setting in keys.iter().filter_map(|key| block.get(key)) {
                         if let Some(text) = self.text(setting) {
                             target.set(&setting.key, Yaml::unquoted(text));
-                            self.report
-                                .add(Converted, setting, format!("{name}.{}", setting.key));
+                            setting.report(Converted, format!("{name}.{}", setting.key));
                         }
                     }
                 }
@@ -85,8 +84,8 @@ impl Converter<'_> {
                         target.set(to, Yaml::List(values));
                     }
                 }
-                Rule::Unneeded(keys, reason) => self.report.each(NotNeeded, block, keys, reason),
-                Rule::Unsupported(keys, advice) => self.report.each(ToDo, block, keys, advice),
+                Rule::Unneeded(keys, reason) => block.report_keys(NotNeeded, keys, reason),
+                Rule::Unsupported(keys, advice) => block.report_keys(ToDo, keys, advice),
             }
         }
     }
@@ -131,11 +130,11 @@ impl Converter<'_> {
         {
             let message =
                 format!("a variable must be one line, and PEM has several; use {name}.{to}_file");
-            self.report.add(ToDo, setting, message);
+            setting.report(ToDo, message);
         }
         if let Some(value) = value {
             target.set(&to, value);
-            self.report.add(Converted, setting, format!("{name}.{to}"));
+            setting.report(Converted, format!("{name}.{to}"));
         }
     }
 

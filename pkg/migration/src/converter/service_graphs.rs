@@ -11,8 +11,6 @@ use crate::Outcome::{Differs, NotNeeded, ToDo};
 use crate::output::Yaml;
 use crate::setting::Setting;
 
-const METRIC_NAMES: &str = "traces_service_graph_.*";
-
 /// The connector's default bounds, in milliseconds.
 const BUCKETS: [u64; 16] = [
     2, 4, 6, 8, 10, 50, 100, 200, 400, 800, 1000, 1400, 2000, 5000, 10_000, 15_000,
@@ -27,16 +25,11 @@ fn path(key: &str) -> String {
 impl Converter<'_> {
     /// Converts the servicegraph connector or processor.
     pub(super) fn service_graphs(&mut self, connector: &Setting) {
-        self.enable(
-            connector,
-            "service-graphs",
-            Processor::ServiceGraphs,
-            METRIC_NAMES,
-        );
+        self.enable_service_graphs(connector);
         self.tenant.set(&path("wait"), "2s");
         if let Some(store) = connector.get("store") {
             self.wait(store, "ttl");
-            self.report.each(Differs, store, &["max_items"], MORE_ITEMS);
+            store.report_keys(Differs, &["max_items"], MORE_ITEMS);
         }
         if connector.get("exponential_histogram_max_size").is_some() {
             self.native_histograms(connector, "exponential_histogram_max_size");
@@ -63,17 +56,15 @@ impl Converter<'_> {
         ) {
             let message = "whether there are virtual nodes, and which attributes name them, \
                            depends on the version; spanmill uses service_graphs.peer_attributes";
-            self.report.remark(Differs, connector, message);
+            connector.remark(Differs, message);
         }
-        if let Some((setting, is_on)) = self.flag(connector, "virtual_node_extra_label") {
+        if let Some((setting, is_on)) = connector.flag("virtual_node_extra_label") {
             self.set(setting, &path("enable_virtual_node_label"), is_on);
         }
         let databases = path("database_name_attributes");
         self.tenant.set(&databases, Yaml::texts(["db.name"]));
         self.tenant.set(&path("name_databases_by_peer"), false);
-        if let Some(setting) = connector.get("database_name_attribute")
-            && let Some(name) = self.text(setting)
-        {
+        if let Some((setting, name)) = self.text_at(connector, "database_name_attribute") {
             self.set(setting, &databases, Yaml::texts([name]));
         }
         self.copy_texts(connector, "database_name_attributes", &databases);
@@ -81,29 +72,18 @@ impl Converter<'_> {
         self.tenant.set(&path("observe_absent_side"), true);
         self.flush_interval(connector, Duration::from_mins(1));
         let loops = &["cache_loop", "store_expiration_loop"];
-        self.report
-            .each(NotNeeded, connector, loops, "spanmill has its own timers");
+        connector.report_keys(NotNeeded, loops, "spanmill has its own timers");
         let offset = &["metrics_timestamp_offset"];
-        self.report.each(
-            Differs,
-            connector,
-            offset,
-            "samples have the time of their collection",
-        );
+        connector.report_keys(Differs, offset, "samples have the time of their collection");
         let message = "an attribute that names a database or peer also stands for its other names in \
                        the semantic conventions, such as db.name for db.namespace; see \
                        docs/service-graph-names.md";
-        self.report.remark(Differs, connector, message);
+        connector.remark(Differs, message);
     }
 
     /// Converts `service_graphs` of Agent's static mode.
     pub(super) fn agent_service_graphs(&mut self, block: &Setting) {
-        self.enable(
-            block,
-            "service-graphs",
-            Processor::ServiceGraphs,
-            METRIC_NAMES,
-        );
+        self.enable_service_graphs(block);
         self.has_classic_histograms = true;
         self.wait(block, "wait");
         let bounds = (0..12).map(|power| Duration::from_millis(10 << power));
@@ -111,19 +91,23 @@ impl Converter<'_> {
         self.tenant
             .set(&path("peer_attributes"), Yaml::List(Vec::new()));
         self.tenant.set(&path("enable_unpaired_metrics"), true);
-        self.report.each(Differs, block, &["max_items"], MORE_ITEMS);
-        self.report
-            .each(NotNeeded, block, &["workers"], "spanmill uses all cores");
+        block.report_keys(Differs, &["max_items"], MORE_ITEMS);
+        block.report_keys(NotNeeded, &["workers"], "spanmill uses all cores");
         let advice = "no equivalent: a request fails if a span has the status error";
-        self.report.each(ToDo, block, &["success_codes"], advice);
+        block.report_keys(ToDo, &["success_codes"], advice);
         let message = "the Agent has these series on its own /metrics, and counts every HTTP status \
                        but 2xx as failed; spanmill delivers them like span metrics, goes by the \
                        span's status, and adds edges with a connection_type";
-        self.report.remark(Differs, block, message);
+        block.remark(Differs, message);
+    }
+
+    fn enable_service_graphs(&mut self, source: &Setting) {
+        let names = "traces_service_graph_.*";
+        self.enable(source, "service-graphs", Processor::ServiceGraphs, names);
     }
 
     fn wait(&mut self, block: &Setting, key: &'static str) {
-        if let Some((setting, time)) = self.duration(block, key) {
+        if let Some((setting, time)) = block.duration(key) {
             self.set(setting, &path("wait"), time);
         }
     }
@@ -143,10 +127,9 @@ impl Converter<'_> {
         ) {
             let message = "has no host_identifiers, whose default depends on the version; spanmill \
                            uses k8s.node.name, then host.id";
-            self.report.remark(Differs, connector, message);
+            connector.remark(Differs, message);
         }
         self.flush_interval(connector, Duration::from_mins(1));
-        self.report
-            .remark(Differs, connector, "spanmill adds the label host_source");
+        connector.remark(Differs, "spanmill adds the label host_source");
     }
 }

@@ -74,7 +74,7 @@ impl Converter<'_> {
             self.dimensions(histogram, common, "histogram_dimensions", &mut dimensions);
         }
         if let Some(events) = connector.get("events") {
-            if let Some((setting, is_on)) = self.flag(events, "enabled") {
+            if let Some((setting, is_on)) = events.flag("enabled") {
                 self.set(setting, &path("events.enabled"), is_on);
             }
             self.dimensions(events, common, "events.dimensions", &mut dimensions);
@@ -119,8 +119,8 @@ impl Converter<'_> {
         self.enable(processor, "span-metrics", Processor::SpanMetrics, &names);
         self.flush_interval(processor, Duration::from_secs(15));
         self.temporality(processor);
-        self.report_caches(processor);
-        self.report_idle_series(processor);
+        report_caches(processor);
+        report_idle_series(processor);
         match self.input.format {
             Format::AgentStatic => self
                 .tenant
@@ -131,15 +131,13 @@ impl Converter<'_> {
             let message = "some versions of the exporter add the unit to the histogram's name; if \
                            your Prometheus has latency_milliseconds_bucket, set \
                            span_metrics.duration_metric_name: latency_milliseconds";
-            self.report.remark(ToDo, processor, message);
+            processor.remark(ToDo, message);
         }
     }
 
     fn namespace(&mut self, block: &Setting) -> Option<String> {
-        let setting = block.get("namespace")?;
-        let namespace = self.text(setting)?;
-        self.report
-            .add(Converted, setting, "span_metrics.namespace");
+        let (setting, namespace) = self.text_at(block, "namespace")?;
+        setting.report(Converted, "span_metrics.namespace");
         Some(sanitized(&namespace))
     }
 
@@ -151,7 +149,7 @@ impl Converter<'_> {
             Format::AgentFlow => {
                 let message =
                     "has no namespace, so the names have no prefix, as in all versions of Flow";
-                self.report.remark(Converted, connector, message);
+                connector.remark(Converted, message);
                 return String::new();
             }
             Format::Alloy => "early versions of Alloy",
@@ -161,7 +159,7 @@ impl Converter<'_> {
             "has no namespace, so today's default {NAMESPACE} is used; {older} had none: if your \
              series lack it, remove it with span_metrics.namespace: \"\""
         );
-        self.report.remark(Differs, connector, message);
+        connector.remark(Differs, message);
         NAMESPACE.to_owned()
     }
 
@@ -169,38 +167,31 @@ impl Converter<'_> {
         let (mut names, mut seen) = (Vec::new(), HashSet::new());
         for dimension in block.items(key) {
             let advice = "spanmill has no patterns; list the attributes that match in span_metrics.dimensions";
-            self.report.each(ToDo, dimension, &["glob"], advice);
-            let Some(setting) = dimension.get("name") else {
-                continue;
-            };
-            let Some(name) = self.text(setting) else {
+            dimension.report_keys(ToDo, &["glob"], advice);
+            let Some((setting, name)) = self.text_at(dimension, "name") else {
                 continue;
             };
             if INTRINSICS.contains(&name.as_str())
                 || all.common.contains(&name)
                 || !seen.insert(name.clone())
             {
-                self.report
-                    .add(NotNeeded, dimension, format!("{name} is a label already"));
+                dimension.report(NotNeeded, format!("{name} is a label already"));
                 continue;
             }
-            self.report
-                .add(Converted, setting, format!("{name} in span_metrics.{to}"));
-            if let Some(default) = dimension.get("default")
-                && let Some(value) = self.text(default).map(Yaml::Text)
-            {
+            setting.report(Converted, format!("{name} in span_metrics.{to}"));
+            if let Some((default, value)) = self.text_at(dimension, "default") {
+                let value = Yaml::Text(value);
                 match all.defaults.iter().find(|(other, _)| *other == name) {
                     Some((_, first)) if *first != value => {
                         let message =
                             "an attribute has one default for all metrics; the first is used";
-                        self.report.add(Differs, default, message);
+                        default.report(Differs, message);
                     }
                     known => {
                         if known.is_none() {
                             all.defaults.push((name.clone(), value));
                         }
-                        self.report
-                            .add(Converted, default, "span_metrics.dimension_defaults");
+                        default.report(Converted, "span_metrics.dimension_defaults");
                     }
                 }
             }
@@ -234,7 +225,7 @@ impl Converter<'_> {
                 "{} is not among the four built-in dimensions",
                 others.join(", ")
             );
-            self.report.add(NotNeeded, list, message);
+            list.report(NotNeeded, message);
         }
         if !names.is_empty() {
             self.set(list, &path("exclude_dimensions"), Yaml::texts(names));
@@ -247,42 +238,34 @@ impl Converter<'_> {
         {
             let message = "has no histogram.unit, so ms is used; with the feature gate \
                            useSecondAsDefaultMetricsUnit, set span_metrics.histogram_unit: s";
-            self.report.remark(Differs, connector, message);
+            connector.remark(Differs, message);
         }
         let Some(histogram) = histogram else {
             self.has_classic_histograms = true;
             return true;
         };
-        if let Some((setting, is_off)) = self.flag(histogram, "disable") {
+        if let Some((setting, is_off)) = histogram.flag("disable") {
             if is_off {
-                self.report.add(
+                histogram.report(
                     Converted,
-                    histogram,
                     "no histogram, by the processor span-metrics-count",
                 );
                 return false;
             }
-            self.report.add(
-                Converted,
-                setting,
-                "the processor span-metrics has a histogram",
-            );
+            setting.report(Converted, "the processor span-metrics has a histogram");
         }
         let parse = |unit: &str| ["ms", "s"].into_iter().find(|known| *known == unit);
-        if let Some(setting) = histogram.get("unit")
-            && let Some(unit) = self.parse(setting, "ms or s", parse)
-        {
+        if let Some((setting, unit)) = histogram.read("unit", "ms or s", parse) {
             self.set(setting, &path("histogram_unit"), unit);
         }
         let advice = "spanmill has no metric for self time; keep the connector if you need it";
-        self.report.each(ToDo, histogram, &["self_time"], advice);
+        histogram.report_keys(ToDo, &["self_time"], advice);
         let explicit = histogram.block("explicit");
         if let Some(exponential) = histogram.block("exponential") {
             self.native_histograms(exponential, "max_size");
             explicit.inspect(|both| {
-                self.report.add(
+                both.report(
                     ToDo,
-                    both,
                     "left out, because there is also exponential; keep one",
                 )
             });
@@ -291,8 +274,7 @@ impl Converter<'_> {
             if let Some(explicit) = explicit
                 && !self.buckets(explicit, "buckets", &path("histogram_buckets"))
             {
-                self.report
-                    .remark(Converted, explicit, "the connector's default buckets");
+                explicit.remark(Converted, "the connector's default buckets");
             }
         }
         true
@@ -303,7 +285,7 @@ impl Converter<'_> {
         const BUCKETS: &str = "native_histogram_max_bucket_number";
         self.has_native_histograms = true;
         self.tenant.set(BUCKETS, Yaml::plain(160));
-        if let Some((setting, size)) = self.number(block, key) {
+        if let Some((setting, size)) = block.number(key) {
             self.set(
                 setting,
                 BUCKETS,
@@ -312,34 +294,24 @@ impl Converter<'_> {
         }
         let message = "became generate_native_histograms; buckets grow by \
                        native_histogram_bucket_factor (1.1), not by the finest scale that fits";
-        self.report.remark(Differs, block, message);
+        block.remark(Differs, message);
     }
 
     fn exemplars(&mut self, connector: &Setting) {
         let limit = path("max_exemplars_per_series");
         let block = connector.get("exemplars");
-        let Some((block, (enabled, true))) =
-            block.and_then(|b| Some((b, self.flag(b, "enabled")?)))
+        let Some((block, (enabled, true))) = block.and_then(|b| Some((b, b.flag("enabled")?)))
         else {
             self.tenant.set(&limit, Yaml::plain(0));
             if let Some(block) = block {
                 let message = "no exemplars, by span_metrics.max_exemplars_per_series: 0";
-                self.report.each(
-                    Converted,
-                    block,
-                    &["enabled", "max_per_data_point"],
-                    message,
-                );
+                block.report_keys(Converted, &["enabled", "max_per_data_point"], message);
             }
             return;
         };
         self.tenant.set("trace_id_label_name", "trace_id");
-        self.report.add(
-            Converted,
-            enabled,
-            "exemplars, with trace_id_label_name: trace_id",
-        );
-        if let Some((setting, count)) = self.number(block, "max_per_data_point") {
+        enabled.report(Converted, "exemplars, with trace_id_label_name: trace_id");
+        if let Some((setting, count)) = block.number("max_per_data_point") {
             self.set(setting, &limit, Yaml::plain(count));
         } else if connector
             .get("histogram")
@@ -350,7 +322,7 @@ impl Converter<'_> {
         }
         let message = "spanmill has at most one exemplar for each classic bucket or power of two in a \
                        collection, and none on counters";
-        self.report.remark(Differs, block, message);
+        block.remark(Differs, message);
     }
 
     fn temporality(&mut self, block: &Setting) {
@@ -359,22 +331,19 @@ impl Converter<'_> {
             "DELTA" => Some(true),
             _ => None,
         };
-        let Some(setting) = block.get("aggregation_temporality") else {
-            return;
-        };
-        match self.parse(setting, "CUMULATIVE or DELTA", parse) {
-            Some(true) => {
+        match block.read("aggregation_temporality", "CUMULATIVE or DELTA", parse) {
+            Some((setting, true)) => {
                 self.has_delta_temporality = true;
                 let message = "only OTLP destinations get temporality: delta, and only for all \
                                their metrics; the others get cumulative series";
-                self.report.add(Differs, setting, message);
+                setting.report(Differs, message);
                 if self.input.format.has_alloy_syntax() {
                     let message = "otelcol.exporter.prometheus drops delta metrics, so Prometheus may \
                                    get series from spanmill that it did not have";
-                    self.report.remark(Differs, setting, message);
+                    setting.remark(Differs, message);
                 }
             }
-            Some(false) => self.report.add(Converted, setting, "spanmill's default"),
+            Some((setting, false)) => setting.report(Converted, "spanmill's default"),
             None => {}
         }
     }
@@ -384,38 +353,23 @@ impl Converter<'_> {
         let mut expires = false;
         // The expiration of single series is closer to spanmill's, so it comes first.
         for key in ["series_expiration", "metrics_expiration"] {
-            let Some((setting, time)) = self.duration(connector, key) else {
+            let Some((setting, time)) = connector.duration(key) else {
                 continue;
             };
             if expires || time.is_zero() {
-                self.report.add(
-                    NotNeeded,
-                    setting,
-                    "registry.stale_duration ends idle series",
-                );
+                setting.report(NotNeeded, "registry.stale_duration ends idle series");
                 continue;
             }
             expires = true;
             let interval = self.collection_interval.unwrap_or(Duration::from_secs(15));
             if time < interval {
-                self.report
-                    .add(Differs, setting, "was raised to the collection interval");
+                setting.report(Differs, "was raised to the collection interval");
             }
             self.set(setting, STALE, time.max(interval));
         }
         if !expires {
-            self.report_idle_series(connector);
+            report_idle_series(connector);
         }
-    }
-
-    fn report_caches(&mut self, source: &Setting) {
-        let reason = "spanmill has no such cache";
-        self.report.each(NotNeeded, source, &CACHE_SIZES, reason);
-    }
-
-    fn report_idle_series(&mut self, source: &Setting) {
-        let message = "keeps idle series; spanmill ends them after registry.stale_duration (15m)";
-        self.report.remark(Differs, source, message);
     }
 
     fn resources_and_limits(&mut self, connector: &Setting) {
@@ -426,33 +380,29 @@ impl Converter<'_> {
             self.set(list, &path(KEYS), Yaml::texts(names));
             let message = "instance and target_info have only these attributes; the connector keeps \
                            all those of the first resource that it sees";
-            self.report.add(Differs, list, message);
+            list.report(Differs, message);
         }
-        match self.number(connector, "aggregation_cardinality_limit") {
-            Some((setting, 0)) => {
-                self.report
-                    .add(Converted, setting, "no limit, spanmill's default")
-            }
+        match connector.number("aggregation_cardinality_limit") {
+            Some((setting, 0)) => setting.report(Converted, "no limit, spanmill's default"),
             Some((setting, _)) => {
                 let message = "left out: it applies to each resource, but spanmill's limit to all \
                                series; choose max_active_series, see docs/series-limit.md";
-                self.report.add(ToDo, setting, message);
+                setting.report(ToDo, message);
             }
             None => {}
         }
-        self.report_caches(connector);
-        let report = &mut self.report;
+        report_caches(connector);
         let reason = "job, instance and target_info are always taken from the resource";
-        report.each(NotNeeded, connector, &["add_resource_attributes"], reason);
+        connector.report_keys(NotNeeded, &["add_resource_attributes"], reason);
         let advice = "no equivalent; add otel.scope.name and otel.scope.version to \
                       span_metrics.dimensions to get these labels for all scopes";
-        report.each(ToDo, connector, &["include_instrumentation_scope"], advice);
+        connector.report_keys(ToDo, &["include_instrumentation_scope"], advice);
         let advice = "spanmill has no label sampling_method; remove it from queries";
-        report.each(ToDo, connector, &["enable_metrics_sampling_method"], advice);
+        connector.report_keys(ToDo, &["enable_metrics_sampling_method"], advice);
         if self.input.format != Format::AgentFlow {
             let message = "recent versions add the label collector_instance_id, which spanmill \
                            does not need; feature gates are not in the file, and were not considered";
-            report.remark(Differs, connector, message);
+            connector.remark(Differs, message);
         }
     }
 }
@@ -473,4 +423,14 @@ pub(super) fn joined(parts: &[&str]) -> String {
         .filter(|part| !part.is_empty())
         .collect();
     parts.join("_")
+}
+
+fn report_caches(source: &Setting) {
+    let reason = "spanmill has no such cache";
+    source.report_keys(NotNeeded, &CACHE_SIZES, reason);
+}
+
+fn report_idle_series(source: &Setting) {
+    let message = "keeps idle series; spanmill ends them after registry.stale_duration (15m)";
+    source.remark(Differs, message);
 }

@@ -9,70 +9,73 @@ use crate::output::Yaml;
 use crate::setting::{Setting, Value};
 use crate::variables;
 
-impl Converter<'_> {
+impl Setting {
     /// Parses a value that the converter needs to know. A variable counts as its default.
-    pub(super) fn parse<T>(
-        &mut self,
-        setting: &Setting,
-        expected: &str,
-        parse: impl FnOnce(&str) -> Option<T>,
-    ) -> Option<T> {
-        let Some(text) = setting.scalar().and_then(variables::with_defaults) else {
+    fn parse<T>(&self, expected: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+        let Some(text) = self.scalar().and_then(variables::with_defaults) else {
             let message =
                 format!("cannot be evaluated, left out; write {expected} and convert again");
-            self.report.add(ToDo, setting, message);
+            self.report(ToDo, message);
             return None;
         };
-        if setting.scalar().is_some_and(variables::needs_expansion) {
+        if self.scalar().is_some_and(variables::needs_expansion) {
             let message = "depends on an environment variable, whose default was used; if it is \
                            set, write its value and convert again";
-            self.report.add(ToDo, setting, message);
+            self.report(ToDo, message);
         }
         let parsed = parse(&text);
         if parsed.is_none() {
             let message = format!("is not {expected}, left out; correct it and convert again");
-            self.report.add(ToDo, setting, message);
+            self.report(ToDo, message);
         }
         parsed
     }
 
-    /// Returns a boolean setting of a block, and its value.
-    pub(super) fn flag<'s>(
-        &mut self,
-        block: &'s Setting,
+    /// Returns a setting of the block, and its parsed value.
+    pub(super) fn read<T>(
+        &self,
         key: &'static str,
-    ) -> Option<(&'s Setting, bool)> {
-        let setting = block.get(key)?;
+        expected: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Option<(&Self, T)> {
+        let setting = self.get(key)?;
+        Some((setting, setting.parse(expected, parse)?))
+    }
+
+    pub(super) fn flag(&self, key: &'static str) -> Option<(&Self, bool)> {
         let parse = |text: &str| match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" => Some(true),
             "false" | "no" | "off" => Some(false),
             _ => None,
         };
-        Some((setting, self.parse(setting, "true or false", parse)?))
+        self.read(key, "true or false", parse)
     }
 
-    pub(super) fn number<'s>(
-        &mut self,
-        block: &'s Setting,
-        key: &'static str,
-    ) -> Option<(&'s Setting, u64)> {
-        let setting = block.get(key)?;
+    pub(super) fn number(&self, key: &'static str) -> Option<(&Self, u64)> {
         let parse = |text: &str| text.replace('_', "").parse().ok();
-        Some((setting, self.parse(setting, "a whole number", parse)?))
+        self.read(key, "a whole number", parse)
     }
 
-    pub(super) fn duration<'s>(
+    pub(super) fn duration(&self, key: &'static str) -> Option<(&Self, Duration)> {
+        let setting = self.get(key)?;
+        Some((setting, setting.parse_duration()?))
+    }
+
+    fn parse_duration(&self) -> Option<Duration> {
+        let parse = |text: &str| settings::duration::parse(text).ok();
+        self.parse("a duration such as 15s", parse)
+    }
+}
+
+impl Converter<'_> {
+    /// Returns a setting of a block, and its [text](Self::text).
+    pub(super) fn text_at<'s>(
         &mut self,
         block: &'s Setting,
         key: &'static str,
-    ) -> Option<(&'s Setting, Duration)> {
+    ) -> Option<(&'s Setting, String)> {
         let setting = block.get(key)?;
-        Some((setting, self.parse_duration(setting)?))
-    }
-
-    fn parse_duration(&mut self, setting: &Setting) -> Option<Duration> {
-        let parse = |text: &str| settings::duration::parse(text).ok();
-        self.parse(setting, "a duration such as 15s", parse)
+        Some((setting, self.text(setting)?))
     }
 
     /// Returns a text. An expression is replaced by a variable that is named after the setting.
@@ -81,7 +84,7 @@ impl Converter<'_> {
             Value::Plain(text) | Value::Text(text) => {
                 for name in variables::names(text) {
                     let message = format!("has the variable {name}, which was not evaluated");
-                    self.report.remark(Differs, setting, message);
+                    setting.remark(Differs, message);
                 }
                 Some(text.clone())
             }
@@ -91,13 +94,12 @@ impl Converter<'_> {
                     "cannot be evaluated, and became ${{{name}}}; set this variable, or replace it \
                      by the value"
                 );
-                self.report.add(ToDo, setting, message);
+                setting.report(ToDo, message);
                 Some(format!("${{{name}}}"))
             }
             Value::Null | Value::List(_) | Value::Block(_) => {
-                self.report.add(
+                setting.report(
                     ToDo,
-                    setting,
                     "is not a text, left out; correct it and convert again",
                 );
                 None
@@ -152,16 +154,12 @@ impl Converter<'_> {
             return false;
         };
         let items = list.children().iter();
-        let written: Vec<_> = items.filter_map(|item| self.parse_duration(item)).collect();
+        let written: Vec<_> = items.filter_map(Setting::parse_duration).collect();
         let mut bounds = written.clone();
         bounds.sort();
         bounds.dedup();
         if bounds != written {
-            self.report.add(
-                Differs,
-                list,
-                "the bounds were sorted, and duplicates removed",
-            );
+            list.report(Differs, "the bounds were sorted, and duplicates removed");
         }
         if bounds.is_empty() {
             return false;
@@ -174,7 +172,7 @@ impl Converter<'_> {
     pub(super) fn flush_interval(&mut self, block: &Setting, default: Duration) {
         let format = settings::duration::format;
         match (
-            self.duration(block, "metrics_flush_interval"),
+            block.duration("metrics_flush_interval"),
             self.collection_interval,
         ) {
             (Some((setting, own)), Some(first)) if own != first => {
@@ -182,18 +180,17 @@ impl Converter<'_> {
                     "all metrics share one collection_interval, {}",
                     format(first)
                 );
-                self.report.add(Differs, setting, message);
+                setting.report(Differs, message);
             }
             (Some((setting, own)), _) if own < Duration::from_secs(1) => {
-                self.report.add(
+                setting.report(
                     NotNeeded,
-                    setting,
                     "spanmill collects every 15s, not after each request",
                 );
             }
             (Some((setting, own)), _) => {
                 self.collection_interval = Some(own);
-                self.report.add(Converted, setting, "collection_interval");
+                setting.report(Converted, "collection_interval");
             }
             (None, Some(_)) => {}
             (None, None) => {
@@ -203,7 +200,7 @@ impl Converter<'_> {
                      collection_interval is {}",
                     format(default)
                 );
-                self.report.remark(Differs, block, message);
+                block.remark(Differs, message);
             }
         }
     }

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 
 use super::{Pipeline, Role, Signal};
+use crate::Outcome::NotNeeded;
 use crate::setting::{Dollars, Setting, Value, read_yaml};
-use crate::{ConvertError, Input, Outcome, Report};
+use crate::{ConvertError, Input};
 
 const SECTIONS: [(&str, Role); 5] = [
     ("receivers", Role::Receiver),
@@ -14,6 +15,7 @@ const SECTIONS: [(&str, Role); 5] = [
     ("extensions", Role::Extension),
 ];
 
+#[derive(Default)]
 struct Builder<'a> {
     pipeline: Pipeline<'a>,
     /// The index of each component, by section and id.
@@ -56,12 +58,8 @@ pub(crate) fn parse(input: &Input<'_>) -> Result<Setting, ConvertError> {
     Ok(Setting::root(config.unwrap_or(Value::Null)))
 }
 
-pub(crate) fn read<'a>(root: &'a Setting, report: &mut Report) -> Pipeline<'a> {
-    let mut builder = Builder {
-        pipeline: Pipeline::default(),
-        components: HashMap::new(),
-        shared_nodes: HashMap::new(),
-    };
+pub(crate) fn read(root: &Setting) -> Pipeline<'_> {
+    let mut builder = Builder::default();
     for (name, role) in SECTIONS {
         let section = root.mapping(name);
         for settings in section.into_iter().flat_map(Setting::children) {
@@ -75,33 +73,20 @@ pub(crate) fn read<'a>(root: &'a Setting, report: &mut Report) -> Pipeline<'a> {
     }
     if let Some(service) = root.get("service") {
         let keys = &["telemetry", "extensions"];
-        report.each(
-            Outcome::NotNeeded,
-            service,
-            keys,
-            "concerns the Collector itself",
-        );
-        for pipeline in service
-            .get("pipelines")
-            .into_iter()
-            .flat_map(Setting::children)
-        {
+        service.report_keys(NotNeeded, keys, "concerns the Collector itself");
+        for pipeline in service.children_of("pipelines") {
             match pipeline.key.split('/').next() {
                 Some("traces") => builder.add(pipeline, Signal::Traces),
                 Some("metrics") => builder.add(pipeline, Signal::Metrics),
-                _ => report.add(
-                    Outcome::NotNeeded,
-                    pipeline,
-                    "has neither spans nor metrics",
-                ),
+                _ => pipeline.report(NotNeeded, "has neither spans nor metrics"),
             }
             if !pipeline.is_reported() {
-                report.add_remaining(pipeline);
+                pipeline.report_remaining();
                 pipeline.mark_reported();
             }
         }
     }
-    report.add_remaining(root);
+    root.report_remaining();
     builder.pipeline
 }
 

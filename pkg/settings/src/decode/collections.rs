@@ -2,26 +2,23 @@
 
 use serde::de::value::StrDeserializer;
 use serde::de::{
-    DeserializeSeed, Deserializer, EnumAccess, Error, IntoDeserializer, MapAccess, SeqAccess,
-    VariantAccess, Visitor,
+    DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
-use super::State;
-use super::decode_error::{DecodeError, ErrorKind, ErrorLocation, list};
+use super::decode_error::{DecodeError, ErrorKind, list};
 use super::node_deserializer::{NodeDeserializer, PathTo, address};
 use crate::closest_name::closest_name;
 use crate::document_tree::{Entry, Node};
 use crate::problem::Problem;
+use crate::source_text::Place;
 
 /// The entries of a mapping, without those that an earlier attempt found invalid or null.
 pub(super) struct Entries<'n, 'p> {
-    pub(super) parent: usize,
-    pub(super) path: &'p PathTo<'p>,
+    pub(super) parent: &'p NodeDeserializer<'n, 'p>,
     pub(super) entries: std::slice::Iter<'n, Entry>,
     pub(super) value: Option<&'n Entry>,
     /// The accepted keys; `None` if any key is accepted.
     pub(super) fields: Option<&'static [&'static str]>,
-    pub(super) state: &'p State,
 }
 
 impl<'n> MapAccess<'n> for Entries<'n, '_> {
@@ -32,7 +29,7 @@ impl<'n> MapAccess<'n> for Entries<'n, '_> {
         seed: K,
     ) -> Result<Option<K::Value>, DecodeError> {
         while let Some(entry) = self.entries.next() {
-            if self.state.skipped.borrow().contains(&address(&entry.value)) {
+            if self.parent.skips(&entry.value) {
                 continue;
             }
             if let Some(fields) = self.fields
@@ -42,17 +39,9 @@ impl<'n> MapAccess<'n> for Entries<'n, '_> {
                 continue;
             }
             self.value = Some(entry);
-            let path = PathTo::Key(self.path, &entry.key);
-            let key: StrDeserializer<'_, DecodeError> = entry.key.as_str().into_deserializer();
-            return seed.deserialize(key).map(Some).map_err(|mut error| {
-                error.at = Some(ErrorLocation {
-                    path: path.text(),
-                    place: entry.key_place.clone(),
-                    address: address(&entry.value),
-                    parent: Some(self.parent),
-                });
-                error
-            });
+            let key = StrDeserializer::new(&entry.key);
+            let at_key = self.child(entry, &entry.key_place);
+            return at_key.locate(seed.deserialize(key)).map(Some);
         }
         Ok(None)
     }
@@ -64,25 +53,20 @@ impl<'n> MapAccess<'n> for Entries<'n, '_> {
         let Some(entry) = self.value.take() else {
             return Err(DecodeError::custom("a value was asked for before its key"));
         };
-        let deserializer = NodeDeserializer {
-            node: &entry.value,
-            path: PathTo::Key(self.path, &entry.key),
-            place: entry.place(),
-            parent: Some(self.parent),
-            state: self.state,
-        };
+        let deserializer = self.child(entry, entry.place());
         deserializer.locate(seed.deserialize(deserializer))
     }
 }
 
-impl Entries<'_, '_> {
+impl<'n, 'p> Entries<'n, 'p> {
+    fn child(&self, entry: &'n Entry, place: &'n Place) -> NodeDeserializer<'n, 'p> {
+        let path = PathTo::Key(&self.parent.path, &entry.key);
+        self.parent.child(&entry.value, place, path)
+    }
+
     fn unknown(&self, entry: &Entry, fields: &'static [&'static str]) {
-        if !self
-            .state
-            .unknown
-            .borrow_mut()
-            .insert(address(&entry.value))
-        {
+        let state = self.parent.state;
+        if !state.unknown.borrow_mut().insert(address(&entry.value)) {
             return;
         }
         let message = match closest_name(&entry.key, fields) {
@@ -96,20 +80,16 @@ impl Entries<'_, '_> {
             None if fields.is_empty() => "unknown key; none is accepted here".to_owned(),
             None => format!("unknown key; accepted here: {}", list(fields)),
         };
-        let path = PathTo::Key(self.path, &entry.key).text();
-        self.state
-            .problems
-            .borrow_mut()
-            .push(Problem::new(path, message).at(entry.key_place.clone()));
+        let path = PathTo::Key(&self.parent.path, &entry.key).text();
+        let problem = Problem::new(path, message).at(entry.key_place.clone());
+        state.problems.borrow_mut().push(problem);
     }
 }
 
 /// The items of a list, without those that an earlier attempt found invalid or null.
 pub(super) struct Items<'n, 'p> {
-    pub(super) parent: usize,
-    pub(super) path: &'p PathTo<'p>,
+    pub(super) parent: &'p NodeDeserializer<'n, 'p>,
     pub(super) items: std::iter::Enumerate<std::slice::Iter<'n, Node>>,
-    pub(super) state: &'p State,
 }
 
 impl<'n> SeqAccess<'n> for Items<'n, '_> {
@@ -120,16 +100,11 @@ impl<'n> SeqAccess<'n> for Items<'n, '_> {
         seed: T,
     ) -> Result<Option<T::Value>, DecodeError> {
         for (index, item) in self.items.by_ref() {
-            if self.state.skipped.borrow().contains(&address(item)) {
+            if self.parent.skips(item) {
                 continue;
             }
-            let deserializer = NodeDeserializer {
-                node: item,
-                path: PathTo::Index(self.path, index),
-                place: &item.place,
-                parent: Some(self.parent),
-                state: self.state,
-            };
+            let path = PathTo::Index(&self.parent.path, index);
+            let deserializer = self.parent.child(item, &item.place, path);
             let mut result = deserializer.locate(seed.deserialize(deserializer));
             // A missing key has a default, but an empty list item has none, so this is an error.
             if item.is_null()
@@ -158,7 +133,7 @@ impl<'n, 'p> EnumAccess<'n> for Variant<'n, 'p> {
         self,
         seed: V,
     ) -> Result<(V::Value, Self), DecodeError> {
-        let name: StrDeserializer<'_, DecodeError> = self.name.into_deserializer();
+        let name = StrDeserializer::<DecodeError>::new(self.name);
         Ok((seed.deserialize(name)?, self))
     }
 }

@@ -12,20 +12,24 @@ use crate::source_text::Place;
 const LISTED: usize = 24;
 
 /// A decoding error, with its location once that is known.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{kind}")]
 pub(super) struct DecodeError {
     pub(super) kind: ErrorKind,
     pub(super) at: Option<ErrorLocation>,
 }
 
 /// The kinds of decoding errors.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum ErrorKind {
     /// The value is null where one is needed. It is treated as absent.
+    #[error("a value is missing")]
     Null,
     /// A required key is missing.
+    #[error("the key {0:?} is missing; it is required")]
     Missing(&'static str),
     /// Any other error, as a message.
+    #[error("{0}")]
     Other(String),
 }
 
@@ -39,35 +43,17 @@ pub(super) struct ErrorLocation {
 }
 
 impl ErrorKind {
-    pub(super) fn text(self) -> String {
-        match self {
-            Self::Null => "a value is missing".to_owned(),
-            Self::Missing(key) => format!("the key {key:?} is missing; it is required"),
-            Self::Other(message) => message,
-        }
-    }
-
     pub(super) fn message(self, node: &Node) -> String {
         match self {
             Self::Null => format!("{} is not accepted here", describe(node)),
-            fault => fault.text(),
+            fault => fault.to_string(),
         }
     }
 }
 
-impl DecodeError {
-    pub(super) fn null() -> Self {
-        Self {
-            kind: ErrorKind::Null,
-            at: None,
-        }
-    }
-
-    pub(super) fn not_accepted(node: &Node, accepted: &str) -> Self {
-        Self::custom(format!(
-            "{} is not accepted; expected {accepted}",
-            describe(node)
-        ))
+impl From<ErrorKind> for DecodeError {
+    fn from(kind: ErrorKind) -> Self {
+        Self { kind, at: None }
     }
 }
 
@@ -97,24 +83,9 @@ pub(super) fn list(names: &[&str]) -> String {
     format!("{}{more}", shown.join(", "))
 }
 
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.kind {
-            ErrorKind::Null => f.write_str("a value is missing"),
-            ErrorKind::Missing(key) => write!(f, "the key {key:?} is missing"),
-            ErrorKind::Other(message) => f.write_str(message),
-        }
-    }
-}
-
-impl std::error::Error for DecodeError {}
-
 impl Error for DecodeError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Self {
-            kind: ErrorKind::Other(message.to_string()),
-            at: None,
-        }
+        ErrorKind::Other(message.to_string()).into()
     }
 
     fn invalid_type(unexpected: Unexpected<'_>, expected: &dyn Expected) -> Self {
@@ -140,10 +111,7 @@ impl Error for DecodeError {
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self {
-            kind: ErrorKind::Missing(field),
-            at: None,
-        }
+        ErrorKind::Missing(field).into()
     }
 
     fn duplicate_field(field: &'static str) -> Self {

@@ -4,7 +4,7 @@ use serde::de::{Deserializer, Error, Visitor};
 
 use super::State;
 use super::collections::{Entries, Items, Variant};
-use super::decode_error::{DecodeError, ErrorLocation, describe, list};
+use super::decode_error::{DecodeError, ErrorKind, ErrorLocation, describe, list};
 use crate::document_tree::{Content, Entry, Node};
 use crate::source_text::{Place, has_secret_key};
 
@@ -56,6 +56,22 @@ impl<'n, 'p> NodeDeserializer<'n, 'p> {
         }
     }
 
+    /// Returns the deserializer of a value in this node.
+    pub(super) fn child(&self, node: &'n Node, place: &'n Place, path: PathTo<'p>) -> Self {
+        Self {
+            node,
+            path,
+            place,
+            parent: Some(address(self.node)),
+            state: self.state,
+        }
+    }
+
+    /// Returns whether an earlier attempt found a node invalid or null.
+    pub(super) fn skips(&self, node: &Node) -> bool {
+        self.state.skipped.borrow().contains(&address(node))
+    }
+
     /// Adds this node's location to an error that has none yet. The innermost node calls this
     /// first.
     pub(super) fn locate<T>(&self, result: Result<T, DecodeError>) -> Result<T, DecodeError> {
@@ -72,17 +88,14 @@ impl<'n, 'p> NodeDeserializer<'n, 'p> {
 
     pub(super) fn reject<T>(&self, accepted: &str) -> Result<T, DecodeError> {
         if self.node.is_null() {
-            return self.locate(Err(DecodeError::null()));
+            return self.locate(Err(ErrorKind::Null.into()));
         }
-        let shows = !matches!(
-            self.node.content,
-            Content::Sequence(_) | Content::Mapping(_)
-        );
-        if shows && has_secret_key(&self.path.text()) {
-            let message = format!("a single value is not accepted; expected {accepted}");
-            return self.locate(Err(DecodeError::custom(message)));
-        }
-        self.locate(Err(DecodeError::not_accepted(self.node, accepted)))
+        let value = match self.node.is_scalar() && has_secret_key(&self.path.text()) {
+            true => "a single value".to_owned(),
+            false => describe(self.node),
+        };
+        let message = format!("{value} is not accepted; expected {accepted}");
+        self.locate(Err(DecodeError::custom(message)))
     }
 
     fn whole_number(&self, min: i128, max: i128) -> Result<i128, DecodeError> {
@@ -106,12 +119,10 @@ impl<'n, 'p> NodeDeserializer<'n, 'p> {
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
         self.locate(visitor.visit_map(Entries {
-            parent: address(self.node),
-            path: &self.path,
+            parent: self,
             entries: entries.iter(),
             value: None,
             fields,
-            state: self.state,
         }))
     }
 
@@ -121,16 +132,13 @@ impl<'n, 'p> NodeDeserializer<'n, 'p> {
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
         self.locate(visitor.visit_seq(Items {
-            parent: address(self.node),
-            path: &self.path,
+            parent: self,
             items: items.iter().enumerate(),
-            state: self.state,
         }))
     }
 }
 
 /// Converts a float without a fraction, such as `15e6`, to an integer.
-#[allow(clippy::cast_possible_truncation, reason = "the range is checked")]
 fn exact_integer(number: f64) -> Option<i128> {
     (number.fract() == 0.0 && number.abs() <= 9_007_199_254_740_992.0).then_some(number as i128)
 }
@@ -178,7 +186,7 @@ impl<'n> Deserializer<'n> for NodeDeserializer<'n, '_> {
             Content::Null => {
                 let result = visitor.visit_unit();
                 // Types that do not accept null use their default.
-                self.locate(result.map_err(|_: DecodeError| DecodeError::null()))
+                self.locate(result.map_err(|_: DecodeError| ErrorKind::Null.into()))
             }
             Content::Bool(value) => self.locate(visitor.visit_bool(*value)),
             Content::Integer(value) => self.locate(match i64::try_from(*value) {
@@ -213,24 +221,12 @@ impl<'n> Deserializer<'n> for NodeDeserializer<'n, '_> {
         deserialize_u32 visit_u32 u32, deserialize_u64 visit_u64 u64
     );
 
-    fn deserialize_f32<V: Visitor<'n>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        self.deserialize_f64(visitor)
-    }
-
-    #[allow(
-        clippy::cast_precision_loss,
-        reason = "a setting that is a float holds no more than that"
-    )]
     fn deserialize_f64<V: Visitor<'n>>(self, visitor: V) -> Result<V::Value, DecodeError> {
         match &self.node.content {
             Content::Integer(value) => self.locate(visitor.visit_f64(*value as f64)),
             Content::Float(value) => self.locate(visitor.visit_f64(*value)),
             _ => self.reject("a number"),
         }
-    }
-
-    fn deserialize_char<V: Visitor<'n>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        self.deserialize_str(visitor)
     }
 
     fn deserialize_str<V: Visitor<'n>>(self, visitor: V) -> Result<V::Value, DecodeError> {
@@ -256,35 +252,12 @@ impl<'n> Deserializer<'n> for NodeDeserializer<'n, '_> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_bytes<V: Visitor<'n>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        self.deserialize_str(visitor)
-    }
-
-    fn deserialize_byte_buf<V: Visitor<'n>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        self.deserialize_str(visitor)
-    }
-
     fn deserialize_option<V: Visitor<'n>>(self, visitor: V) -> Result<V::Value, DecodeError> {
         self.locate(if self.node.is_null() {
             visitor.visit_none()
         } else {
             visitor.visit_some(self)
         })
-    }
-
-    fn deserialize_unit<V: Visitor<'n>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        if self.node.is_null() {
-            return self.locate(visitor.visit_unit());
-        }
-        self.reject("nothing")
-    }
-
-    fn deserialize_unit_struct<V: Visitor<'n>>(
-        self,
-        _name: &'static str,
-        visitor: V,
-    ) -> Result<V::Value, DecodeError> {
-        self.deserialize_unit(visitor)
     }
 
     fn deserialize_newtype_struct<V: Visitor<'n>>(
@@ -300,23 +273,6 @@ impl<'n> Deserializer<'n> for NodeDeserializer<'n, '_> {
             Content::Sequence(items) => self.sequence(items, visitor),
             _ => self.reject("a list"),
         }
-    }
-
-    fn deserialize_tuple<V: Visitor<'n>>(
-        self,
-        _len: usize,
-        visitor: V,
-    ) -> Result<V::Value, DecodeError> {
-        self.deserialize_seq(visitor)
-    }
-
-    fn deserialize_tuple_struct<V: Visitor<'n>>(
-        self,
-        _name: &'static str,
-        _len: usize,
-        visitor: V,
-    ) -> Result<V::Value, DecodeError> {
-        self.deserialize_seq(visitor)
     }
 
     fn deserialize_map<V: Visitor<'n>>(self, visitor: V) -> Result<V::Value, DecodeError> {
@@ -348,38 +304,25 @@ impl<'n> Deserializer<'n> for NodeDeserializer<'n, '_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
-        let (name, content) = match (&self.node.content, &self.node.plain) {
-            (Content::Text(name), _) => (name.as_str(), None),
-            (Content::Bool(_) | Content::Integer(_) | Content::Float(_), Some(name)) => {
-                (name.as_str(), None)
+        let (name, content) = match (&self.node.content, &self.node.plain, self.node.entries()) {
+            (Content::Text(name), ..)
+            | (Content::Bool(_) | Content::Integer(_) | Content::Float(_), Some(name), _) => {
+                (name, None)
             }
-            (Content::Mapping(entries), _) => match entries.as_slice() {
-                [entry] => (entry.key.as_str(), Some(entry)),
-                _ => return self.reject(&format!("one of {}", list(variants))),
-            },
+            (.., [entry]) => (&entry.key, Some(entry)),
             _ => return self.reject(&format!("one of {}", list(variants))),
         };
-        let content = content.map(|entry| self.child(entry));
+        let content = content.map(|entry| self.child(&entry.value, entry.place(), self.path));
         self.locate(visitor.visit_enum(Variant { name, content }))
-    }
-
-    fn deserialize_identifier<V: Visitor<'n>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        self.deserialize_str(visitor)
     }
 
     fn deserialize_ignored_any<V: Visitor<'n>>(self, visitor: V) -> Result<V::Value, DecodeError> {
         self.locate(visitor.visit_unit())
     }
-}
 
-impl<'n, 'p> NodeDeserializer<'n, 'p> {
-    fn child(&self, entry: &'n Entry) -> NodeDeserializer<'n, 'p> {
-        NodeDeserializer {
-            node: &entry.value,
-            path: self.path,
-            place: entry.place(),
-            parent: Some(address(self.node)),
-            state: self.state,
-        }
+    // No setting has one of these types.
+    serde::forward_to_deserialize_any! {
+        <V: Visitor<'n>>
+        f32 char bytes byte_buf unit unit_struct tuple tuple_struct identifier
     }
 }
