@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
+use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
-use crate::api_client::ApiClient;
+use crate::api_client::{ApiClient, parse, pretty};
 
 /// Arguments of all commands that read the admin API: its URL and the output format.
 #[derive(Clone, Debug, clap::Args)]
@@ -40,8 +39,7 @@ impl ApiArgs {
         path: &str,
         text: fn(&T) -> String,
     ) -> anyhow::Result<String> {
-        let body = self.client()?.get(path).await?;
-        self.format(path, &body, text)
+        self.send(Method::GET, path, None, text).await
     }
 
     /// Does the same as [`get`](Self::get) for a POST request.
@@ -52,25 +50,21 @@ impl ApiArgs {
         text: fn(&T) -> String,
     ) -> anyhow::Result<String> {
         let request = serde_json::to_string(request)?;
-        let body = self.client()?.post(path, request).await?;
-        self.format(path, &body, text)
+        self.send(Method::POST, path, Some(request), text).await
     }
 
-    fn client(&self) -> anyhow::Result<ApiClient> {
-        Ok(ApiClient::new(&self.url, None)?.with_extra_timeout(self.extra_timeout))
-    }
-
-    fn format<T: DeserializeOwned>(
+    async fn send<T: DeserializeOwned>(
         &self,
+        method: Method,
         path: &str,
-        body: &str,
+        request: Option<String>,
         text: fn(&T) -> String,
     ) -> anyhow::Result<String> {
-        if self.json {
-            let response: Value = serde_json::from_str(body)?;
-            return Ok(format!("{response:#}\n"));
+        let client = ApiClient::new(&self.url, None)?.with_extra_timeout(self.extra_timeout);
+        let body = client.send(method, path, request).await?;
+        match self.json {
+            true => pretty(&body),
+            false => Ok(text(&parse(&body, &self.url, path)?)),
         }
-        let unexpected = || format!("unexpected response from {}{path}", self.url);
-        Ok(text(&serde_json::from_str(body).with_context(unexpected)?))
     }
 }

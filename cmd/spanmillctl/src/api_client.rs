@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use reqwest::header::CONTENT_TYPE;
-use reqwest::{Certificate, Client, Identity, RequestBuilder, StatusCode, Url};
+use reqwest::{Certificate, Client, Identity, Method, StatusCode, Url};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 /// Sends requests to one spanmill, for one tenant if it is named.
 #[derive(Clone, Debug)]
@@ -44,8 +46,6 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 impl ApiClient {
     /// Creates a client. It connects with the first request.
     pub(crate) fn new(url: &str, tenant: Option<&str>) -> anyhow::Result<Self> {
-        // Fails only if a provider is installed already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let scheme = if url.contains("://") { "" } else { "http://" };
         let url = format!("{scheme}{}", url.trim_end_matches('/'));
         let has_tls = !url.to_ascii_lowercase().starts_with("http://");
@@ -68,35 +68,22 @@ impl ApiClient {
 
     /// Sends a GET request and returns the body of the response.
     pub(crate) async fn get(&self, path: &str) -> anyhow::Result<String> {
-        self.send("GET", path, self.client.get(self.url_of(path)))
-            .await
+        self.send(Method::GET, path, None).await
     }
 
-    /// Sends a POST request with a JSON body and returns the body of the response.
-    pub(crate) async fn post(&self, path: &str, body: String) -> anyhow::Result<String> {
-        let request = self.client.post(self.url_of(path));
-        let request = request.header(CONTENT_TYPE, "application/json").body(body);
-        self.send("POST", path, request).await
-    }
-
-    /// Sends a DELETE request and returns the body of the response.
-    pub(crate) async fn delete(&self, path: &str) -> anyhow::Result<String> {
-        let request = self.client.delete(self.url_of(path));
-        self.send("DELETE", path, request).await
-    }
-
-    fn url_of(&self, path: &str) -> String {
-        format!("{}{path}", self.url)
-    }
-
-    async fn send(
+    /// Sends a request, with a JSON body if there is one, and returns the body of the response.
+    pub(crate) async fn send(
         &self,
-        method: &str,
+        method: Method,
         path: &str,
-        request: RequestBuilder,
+        body: Option<String>,
     ) -> anyhow::Result<String> {
         let url = &self.url;
+        let request = self.client.request(method.clone(), format!("{url}{path}"));
         let mut request = request.timeout(self.timeout);
+        if let Some(body) = body {
+            request = request.header(CONTENT_TYPE, "application/json").body(body);
+        }
         if let Some(tenant) = &self.tenant {
             request = request.header("X-Scope-OrgID", tenant);
         }
@@ -138,6 +125,8 @@ pub(crate) fn client(
     has_tls: bool,
     of_environment: impl Fn(&str) -> Option<String>,
 ) -> anyhow::Result<Client> {
+    // Fails only if a provider is installed already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
     let read = |name: &str| {
         let file = of_environment(name).filter(|file| !file.is_empty());
         let text = file.map(|file| {
@@ -173,13 +162,23 @@ pub(crate) fn path(path: &str, query: &[(&str, &str)]) -> anyhow::Result<String>
     Ok(format!("{}{}", url.path(), query.unwrap_or_default()))
 }
 
+/// Parses the JSON that the server at `url` has returned for `path`.
+pub(crate) fn parse<T: DeserializeOwned>(body: &str, url: &str, path: &str) -> anyhow::Result<T> {
+    serde_json::from_str(body).with_context(|| format!("unexpected response from {url}{path}"))
+}
+
+/// Indents a response, for `--json`.
+pub(crate) fn pretty(body: &str) -> anyhow::Result<String> {
+    let response: Value = serde_json::from_str(body)?;
+    Ok(format!("{response:#}\n"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn incomplete_or_unreadable_certificates_are_rejected() {
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let rejected = |variables: &[(&str, &str)]| {
             let made = client(true, |name| {
                 let found = variables.iter().find(|(variable, _)| *variable == name);

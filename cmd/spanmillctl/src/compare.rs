@@ -2,7 +2,7 @@
 //! differences. `docs/compare.md` describes the method.
 
 use std::collections::BTreeSet;
-use std::io::Write as _;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{bail, ensure};
 use model::Clock;
 
+pub(crate) use distribution::Distribution;
 use prometheus_api::Server;
 use report::{Outcome, Report};
 use selector::Selector;
@@ -103,20 +104,6 @@ pub(crate) struct Args {
     limit: usize,
 }
 
-/// The end of a comparison that did not find both sides equal.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum NotEqual {
-    /// The report, which has differences.
-    #[error("{0}")]
-    Different(String),
-    /// The report, which has no differences but too little data.
-    #[error("{0}")]
-    Undecided(String),
-    /// There is no report.
-    #[error("{0:#}")]
-    Failed(anyhow::Error),
-}
-
 /// The two servers and the settings that all parts of a comparison need.
 #[derive(Debug)]
 struct Comparison {
@@ -132,6 +119,9 @@ struct Comparison {
     ignored_labels: BTreeSet<String>,
     ignored_metrics: Vec<String>,
 }
+
+/// The exit code after an error.
+pub(crate) const FAILURE: u8 = Outcome::Undecided as u8;
 
 const CREDENTIALS_HELP: &str = "\
 Credentials come from the environment; for the second server, write B in place of A:
@@ -149,20 +139,6 @@ const WRITER_LABELS: [&str; 5] = [
     "otel_scope_schema_url",
     "otel_scope_version",
 ];
-
-impl NotEqual {
-    /// Prints the report or the error, and returns the exit code. The codes are those of `diff`.
-    pub(crate) fn print(&self) -> ExitCode {
-        let _ = match self {
-            Self::Different(_) | Self::Undecided(_) => write!(std::io::stdout(), "{self}"),
-            Self::Failed(_) => writeln!(std::io::stderr(), "spanmillctl: {self}"),
-        };
-        match self {
-            Self::Different(_) => ExitCode::from(1),
-            Self::Undecided(_) | Self::Failed(_) => ExitCode::from(2),
-        }
-    }
-}
 
 impl Comparison {
     fn new(args: &Args) -> anyhow::Result<Self> {
@@ -206,17 +182,8 @@ impl Comparison {
     }
 }
 
-/// Runs the command and returns the text to print. Every error is a [`NotEqual`].
-pub(crate) async fn run(args: &Args) -> anyhow::Result<String> {
-    let report = Box::pin(compare(args)).await.map_err(NotEqual::Failed)?;
-    match report.finish() {
-        (Outcome::Equal, text) => Ok(text),
-        (Outcome::Different, text) => Err(NotEqual::Different(text).into()),
-        (Outcome::Undecided, text) => Err(NotEqual::Undecided(text).into()),
-    }
-}
-
-async fn compare(args: &Args) -> anyhow::Result<Report> {
+/// Runs the command and returns the report and the exit code.
+pub(crate) async fn run(args: &Args) -> anyhow::Result<(String, ExitCode)> {
     let comparison = Comparison::new(args)?;
     let mut queries = args.query.clone();
     if let Some(file) = &args.query_file {
@@ -241,5 +208,6 @@ async fn compare(args: &Args) -> anyhow::Result<Report> {
             ));
         }
     }
-    Ok(report)
+    let (outcome, text) = report.finish();
+    Ok((text, ExitCode::from(outcome as u8)))
 }

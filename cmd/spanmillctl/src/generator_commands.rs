@@ -2,6 +2,7 @@
 //! cluster. Both set a flag that the generator keeps on disk.
 
 use anyhow::bail;
+use reqwest::Method;
 
 use crate::api_client::ApiClient;
 
@@ -72,9 +73,9 @@ impl Flag {
     async fn send(&self, path: &str) -> anyhow::Result<bool> {
         let client = ApiClient::new(&self.url, None)?;
         let state = match (self.cancel, self.show) {
-            (true, _) => client.delete(path).await?,
+            (true, _) => client.send(Method::DELETE, path, None).await?,
             (_, true) => client.get(path).await?,
-            _ => client.post(path, String::new()).await?,
+            _ => client.send(Method::POST, path, Some(String::new())).await?,
         };
         match state.trim() {
             "set" => Ok(true),

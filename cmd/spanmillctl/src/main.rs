@@ -56,26 +56,28 @@ enum Command {
 
 fn main() -> ExitCode {
     let args: Args = manual::parse();
+    let failure = match args.command {
+        Command::Compare(_) => ExitCode::from(compare::FAILURE),
+        _ => ExitCode::FAILURE,
+    };
     match run(args) {
-        Ok(text) => {
+        Ok((text, code)) => {
             let _ = std::io::stdout().write_all(text.as_bytes());
-            ExitCode::SUCCESS
+            code
         }
         Err(problem) => {
-            if let Some(not_equal) = problem.downcast_ref::<compare::NotEqual>() {
-                return not_equal.print();
-            }
             let _ = writeln!(std::io::stderr(), "spanmillctl: {problem:#}");
-            ExitCode::FAILURE
+            failure
         }
     }
 }
 
-fn run(args: Args) -> anyhow::Result<String> {
-    match args.command {
+/// Runs a command, and returns the text to print and the exit code.
+fn run(args: Args) -> anyhow::Result<(String, ExitCode)> {
+    let text = match args.command {
         Command::Cardinality(args) => block_on(cardinality::run(&args)),
         Command::CheckConfig(args) => check_config::run(&args),
-        Command::Compare(args) => block_on(compare::run(&args)),
+        Command::Compare(args) => return block_on(compare::run(&args)),
         Command::Convert(args) => convert::run(&args),
         Command::Explain(args) => Ok(explain::run(&args)?),
         Command::HashCredential(args) => hash_credential::run(&args),
@@ -90,11 +92,12 @@ fn run(args: Args) -> anyhow::Result<String> {
         Command::Tenant(args) => block_on(tenants::one(&args)),
         Command::Tenants(args) => block_on(tenants::run(&args)),
         Command::TraceSpan(args) => trace_span::run(&args),
-    }
+    };
+    Ok((text?, ExitCode::SUCCESS))
 }
 
-/// Runs a command that sends requests, and returns the text to print.
-fn block_on(command: impl Future<Output = anyhow::Result<String>>) -> anyhow::Result<String> {
+/// Runs a command that sends requests.
+fn block_on<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

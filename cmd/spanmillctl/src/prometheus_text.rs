@@ -1,14 +1,17 @@
 //! A parser for the text of a scrape, in Prometheus' text format or in OpenMetrics.
 
-use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// The values of labels, by their names.
+pub(crate) type Labels = BTreeMap<String, String>;
 
 /// A series with its value: one line of the text.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Sample<'a> {
     /// The name of the metric.
     pub(crate) name: &'a str,
-    /// Names and values of the labels, in the order of the text.
-    pub(crate) labels: Vec<(&'a str, Cow<'a, str>)>,
+    /// The labels.
+    pub(crate) labels: Labels,
     /// The value of the series.
     pub(crate) value: f64,
 }
@@ -26,8 +29,7 @@ pub(crate) struct ParseError {
 impl Sample<'_> {
     /// Returns the value of a label.
     pub(crate) fn label(&self, name: &str) -> Option<&str> {
-        let found = self.labels.iter().find(|(label, _)| *label == name);
-        found.map(|(_, value)| value.as_ref())
+        self.labels.get(name).map(String::as_str)
     }
 }
 
@@ -49,7 +51,7 @@ pub(crate) fn parse(text: &str) -> impl Iterator<Item = Result<Sample<'_>, Parse
 fn sample(line: &str) -> Option<Sample<'_>> {
     let end = line.find(['{', ' ', '\t'])?;
     let (name, mut rest) = line.split_at(end);
-    let mut labels = Vec::new();
+    let mut labels = Labels::new();
     if let Some(inner) = rest.strip_prefix('{') {
         rest = read_labels(inner, &mut labels)?;
     }
@@ -62,10 +64,7 @@ fn sample(line: &str) -> Option<Sample<'_>> {
 }
 
 /// Parses labels up to the closing brace. Returns the rest of the line.
-fn read_labels<'a>(
-    mut rest: &'a str,
-    labels: &mut Vec<(&'a str, Cow<'a, str>)>,
-) -> Option<&'a str> {
+fn read_labels<'a>(mut rest: &'a str, labels: &mut Labels) -> Option<&'a str> {
     loop {
         rest = rest.trim_start_matches([' ', ',']);
         if let Some(after) = rest.strip_prefix('}') {
@@ -73,31 +72,24 @@ fn read_labels<'a>(
         }
         let (name, quoted) = rest.split_once("=\"")?;
         let (value, after) = read_value(quoted)?;
-        labels.push((name.trim(), value));
+        labels.insert(name.trim().to_owned(), value);
         rest = after;
     }
 }
 
 /// Parses a label value up to its closing quote. Returns it with the rest of the line.
-fn read_value(quoted: &str) -> Option<(Cow<'_, str>, &str)> {
-    let end = quoted.find(['"', '\\'])?;
-    let (plain, rest) = quoted.split_at(end);
-    if let Some(after) = rest.strip_prefix('"') {
-        return Some((Cow::Borrowed(plain), after));
-    }
-    let mut value = plain.to_owned();
-    let mut chars = rest.char_indices();
-    while let Some((at, char)) = chars.next() {
-        match char {
-            '"' => return Some((Cow::Owned(value), rest.get(at + 1..)?)),
-            '\\' => match chars.next()?.1 {
+fn read_value(quoted: &str) -> Option<(String, &str)> {
+    let (mut value, mut chars) = (String::new(), quoted.chars());
+    loop {
+        match chars.next()? {
+            '"' => return Some((value, chars.as_str())),
+            '\\' => match chars.next()? {
                 'n' => value.push('\n'),
                 escaped => value.push(escaped),
             },
             char => value.push(char),
         }
     }
-    None
 }
 
 #[cfg(test)]

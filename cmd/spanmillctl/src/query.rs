@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use model::Clock;
 use serde_json::Value;
 use traceql::ast::Body;
@@ -67,8 +67,7 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<String> {
     let path = path(args, &query.body, now)?;
     let client = ApiClient::new(&args.url, args.tenant.as_deref())?;
     let body = client.get(&path).await?;
-    let response: Value = serde_json::from_str(&body)
-        .with_context(|| format!("unexpected response from {}{path}", args.url))?;
+    let response: Value = api_client::parse(&body, &args.url, &path)?;
     if args.json {
         return Ok(format!("{response:#}\n"));
     }

@@ -3,13 +3,12 @@
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use api::services::{RequestStats, ServiceResponse, ServicesResponse};
 use clap::ValueEnum;
 use reqwest::Url;
-use serde_json::Value;
 
-use crate::api_client::{ApiClient, UnknownPath};
+use crate::api_client::{ApiClient, UnknownPath, parse, pretty};
 
 mod scrape;
 mod service_tables;
@@ -110,8 +109,7 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<String> {
     if args.json {
         return pretty(&body);
     }
-    let response = serde_json::from_str(&body);
-    let response: ServiceResponse = response.with_context(|| unexpected(args, SERVICE))?;
+    let response: ServiceResponse = parse(&body, &args.url, SERVICE)?;
     Ok(service_tables::service(&response, args.kinds))
 }
 
@@ -121,8 +119,7 @@ async fn services(client: &ApiClient, args: &Args) -> anyhow::Result<(String, Se
     let mut waiting = WaitForSeries::new(args.wait);
     loop {
         let body = client.get(SERVICES).await?;
-        let response = serde_json::from_str(&body);
-        let response: ServicesResponse = response.with_context(|| unexpected(args, SERVICES))?;
+        let response: ServicesResponse = parse(&body, &args.url, SERVICES)?;
         let is_idle = |requests: &RequestStats| requests.per_second == 0.0;
         let has_rates = response.period_seconds >= SHORTEST_PERIOD_SECONDS
             || response.services.iter().all(|of| is_idle(&of.requests));
@@ -130,15 +127,6 @@ async fn services(client: &ApiClient, args: &Args) -> anyhow::Result<(String, Se
             return Ok((body, response));
         }
     }
-}
-
-fn unexpected(args: &Args, path: &str) -> String {
-    format!("unexpected response from {}{path}", args.url)
-}
-
-fn pretty(body: &str) -> anyhow::Result<String> {
-    let response: Value = serde_json::from_str(body)?;
-    Ok(format!("{response:#}\n"))
 }
 
 /// Polling for the first series, for at most `--wait`.

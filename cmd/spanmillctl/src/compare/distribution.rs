@@ -8,7 +8,7 @@ use super::window::Window;
 
 /// Observations in buckets.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Distribution {
+pub(crate) struct Distribution {
     /// The lower bound, upper bound and count of each bucket, in ascending order.
     buckets: Vec<(f64, f64, f64)>,
 }
@@ -48,9 +48,9 @@ impl Distribution {
     }
 
     /// Converts the upper bounds and cumulative counts of a classic histogram.
-    fn cumulative(mut counts: Vec<(f64, f64)>) -> Self {
+    pub(crate) fn cumulative(mut counts: Vec<(f64, f64)>) -> Self {
         counts.sort_by(|a, b| a.0.total_cmp(&b.0));
-        // Writers spell a bound differently, such as 1 and 1.0.
+        // A bound repeats for several series, and if writers spell it differently: 1 and 1.0.
         counts.dedup_by(|next, kept| {
             let is_same = next.0 == kept.0;
             kept.1 += if is_same { next.1 } else { 0.0 };
@@ -67,13 +67,19 @@ impl Distribution {
         }
     }
 
-    pub(super) fn count(&self) -> f64 {
+    /// Returns the upper bound of the lowest bucket.
+    pub(crate) fn lowest_bound(&self) -> Option<f64> {
+        self.buckets.first().map(|(_, upper, _)| *upper)
+    }
+
+    pub(crate) fn count(&self) -> f64 {
         self.buckets.iter().map(|(_, _, count)| count).sum()
     }
 
     /// Estimates a quantile by linear interpolation, as `histogram_quantile` does for classic
-    /// histograms. Returns NaN without observations.
-    pub(super) fn quantile(&self, quantile: f64) -> f64 {
+    /// histograms: <https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile>.
+    /// Returns NaN without observations.
+    pub(crate) fn quantile(&self, quantile: f64) -> f64 {
         let mut rank = quantile.clamp(0.0, 1.0) * self.count();
         let mut value = f64::NAN;
         for &(lower, upper, count) in self.buckets.iter().filter(|bucket| bucket.2 > 0.0) {

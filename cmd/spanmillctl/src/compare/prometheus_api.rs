@@ -104,8 +104,6 @@ impl Server {
         selector: Selector,
         of_environment: impl Fn(&str) -> Option<String>,
     ) -> anyhow::Result<Self> {
-        // Fails only if a provider is installed already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let url = base_url(url).with_context(|| {
             format!("URL_{name} is not valid: write it like http://prometheus:9090")
         })?;
@@ -138,13 +136,10 @@ impl Server {
     }
 
     pub(super) fn has_same_series_as(&self, other: &Self) -> bool {
-        (&self.url, &self.tenant, &self.credential, &self.selector)
-            == (
-                &other.url,
-                &other.tenant,
-                &other.credential,
-                &other.selector,
-            )
+        self.has_same_url_as(other)
+            && self.tenant == other.tenant
+            && self.credential == other.credential
+            && self.selector == other.selector
     }
 
     pub(super) fn has_same_url_as(&self, other: &Self) -> bool {

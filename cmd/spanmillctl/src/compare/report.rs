@@ -5,7 +5,7 @@ use super::selector::quoted;
 use crate::text_table::{Table, printable, significant};
 
 /// A report that is being written.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Report {
     text: String,
     /// The maximum number of rows in a table of differences.
@@ -17,11 +17,12 @@ pub(super) struct Report {
     last_table: String,
 }
 
+/// The outcome of a comparison, and its exit code. The codes are those of `diff`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    Equal,
-    Different,
-    Undecided,
+    Equal = 0,
+    Different = 1,
+    Undecided = 2,
 }
 
 /// The values of both sides. `None` stands for a missing series.
@@ -35,11 +36,8 @@ pub(super) struct Row {
 impl Report {
     pub(super) fn new(limit: usize) -> Self {
         Self {
-            text: String::new(),
             limit,
-            differences: 0,
-            doubts: Vec::new(),
-            last_table: String::new(),
+            ..Self::default()
         }
     }
 

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use api::services::RequestStats;
 
 use super::Kinds;
-use crate::prometheus_text::{self, ParseError, Sample};
+use crate::compare::Distribution;
+use crate::prometheus_text::{self, Labels, ParseError, Sample};
 
 /// The span metrics of one scrape, by series.
 #[derive(Clone, Debug, Default)]
@@ -14,7 +15,7 @@ pub(super) struct Scrape(HashMap<Key, f64>);
 /// The identity of a series.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Key {
-    labels: Vec<(String, String)>,
+    labels: Labels,
     counter: Counter,
 }
 
@@ -80,13 +81,8 @@ impl Scrape {
             };
             let Some(counter) = counter else { continue };
             if is_wanted(&sample, kinds) {
-                let labels = sample.labels.iter();
-                let labels = labels.map(|(name, value)| ((*name).to_owned(), value.to_string()));
-                let key = Key {
-                    labels: labels.collect(),
-                    counter,
-                };
-                scrape.0.insert(key, sample.value);
+                let Sample { labels, value, .. } = sample;
+                scrape.0.insert(Key { labels, counter }, value);
             }
         }
         Ok(scrape)
@@ -108,13 +104,6 @@ fn is_wanted(sample: &Sample<'_>, kinds: Kinds) -> bool {
         )
 }
 
-impl Key {
-    fn label(&self, wanted: &str) -> Option<&str> {
-        let found = self.labels.iter().find(|(name, _)| name == wanted);
-        found.map(|(_, value)| value.as_str())
-    }
-}
-
 /// Requests between two scrapes, by service.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Services(pub(super) BTreeMap<String, Red>);
@@ -128,7 +117,7 @@ pub(super) struct Red {
     pub(super) errors: f64,
     /// The sum of all durations, in seconds.
     seconds: f64,
-    /// Cumulative counts by upper bound in seconds.
+    /// The upper bound in seconds and the cumulative count of each series of buckets.
     buckets: Vec<(f64, f64)>,
 }
 
@@ -143,23 +132,22 @@ impl Services {
             } else {
                 value - before
             };
-            let service = key.label("service").or_else(|| key.label("service_name"));
+            let label = |name| key.labels.get(name).map(String::as_str);
+            let service = label("service").or(label("service_name"));
             let service = service.unwrap_or("(no service)");
             let red = services.0.entry(service.to_owned()).or_default();
             match key.counter {
                 Counter::Calls => {
                     red.calls += increase;
-                    if key.label("status_code") == Some("STATUS_CODE_ERROR") {
+                    if label("status_code") == Some("STATUS_CODE_ERROR") {
                         red.errors += increase;
                     }
                 }
                 Counter::Duration => red.seconds += increase,
-                Counter::Bucket(bits) => red.add(f64::from_bits(bits), increase),
+                Counter::Bucket(bits) => red.buckets.push((f64::from_bits(bits), increase)),
             }
         }
-        for red in services.0.values_mut() {
-            red.buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
-        }
+
         services
     }
 
@@ -172,46 +160,18 @@ impl Services {
 impl Red {
     /// Returns the rates for a period of `seconds`.
     pub(super) fn requests(&self, seconds: f64) -> RequestStats {
-        let timed = self.buckets.last().map_or(0.0, |(_, count)| *count);
+        let durations = Distribution::cumulative(self.buckets.clone());
+        let timed = durations.count();
+        let quantile = |quantile| (timed > 0.0).then(|| durations.quantile(quantile));
         RequestStats {
             per_second: self.calls / seconds,
             errors_per_second: self.errors / seconds,
             mean_seconds: (timed > 0.0).then(|| self.seconds / timed),
-            lowest_bound_seconds: self.buckets.first().map(|(bound, _)| *bound),
-            p50_seconds: self.quantile(0.5),
-            p95_seconds: self.quantile(0.95),
-            p99_seconds: self.quantile(0.99),
+            lowest_bound_seconds: durations.lowest_bound(),
+            p50_seconds: quantile(0.5),
+            p95_seconds: quantile(0.95),
+            p99_seconds: quantile(0.99),
         }
-    }
-
-    fn add(&mut self, bound: f64, count: f64) {
-        match self.buckets.iter_mut().find(|(known, _)| *known == bound) {
-            Some((_, sum)) => *sum += count,
-            None => self.buckets.push((bound, count)),
-        }
-    }
-
-    /// Returns a quantile of the durations in seconds, as `histogram_quantile` computes it: linear
-    /// within a bucket, and the highest finite bound for the last bucket.
-    /// Source: <https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile>.
-    fn quantile(&self, quantile: f64) -> Option<f64> {
-        let (_, total) = self.buckets.last()?;
-        if *total <= 0.0 {
-            return None;
-        }
-        let rank = quantile * total;
-        let (mut lower, mut below) = (0.0, 0.0);
-        for (bound, count) in &self.buckets {
-            if *count >= rank {
-                if bound.is_infinite() {
-                    return Some(lower);
-                }
-                let share = (rank - below) / (count - below);
-                return Some(lower + (bound - lower) * if share.is_finite() { share } else { 1.0 });
-            }
-            (lower, below) = (*bound, *count);
-        }
-        Some(lower)
     }
 }
 
@@ -275,9 +235,9 @@ mod tests {
             (0.75, 0.2),
             (0.99, 0.4),
         ] {
-            let got = services["a"].quantile(quantile).unwrap();
+            let got = Distribution::cumulative(services["a"].buckets.clone()).quantile(quantile);
             assert!((got - want).abs() < 1e-12, "{quantile}: {got}");
         }
-        assert_eq!(Red::default().quantile(0.5), None);
+        assert_eq!(Red::default().requests(1.0).p50_seconds, None);
     }
 }
