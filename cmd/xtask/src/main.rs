@@ -16,27 +16,16 @@ mod source_tree;
 const USAGE: &str = "usage: cargo run -p xtask -- layout";
 
 fn main() -> anyhow::Result<ExitCode> {
-    let mut arguments = std::env::args().skip(1);
-    let (command, option) = (arguments.next(), arguments.next());
-    match (command.as_deref(), option.as_deref()) {
-        (Some("layout"), None) => check_layout(),
-        _ => {
-            eprintln!("{USAGE}");
-            Ok(ExitCode::from(2))
-        }
+    if !std::env::args().skip(1).eq(["layout"]) {
+        eprintln!("{USAGE}");
+        return Ok(ExitCode::from(2));
     }
-}
-
-fn root() -> anyhow::Result<&'static Path> {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
         .nth(2)
-        .context("xtask is not two directories below the workspace")
-}
-
-fn check_layout() -> anyhow::Result<ExitCode> {
-    let mut violations = layout::check(root()?)?;
-    violations.extend(operations::check(root()?)?);
+        .context("xtask is not two directories below the workspace")?;
+    let mut violations = layout::check(root)?;
+    violations.extend(operations::check(root)?);
     for violation in &violations {
         eprintln!("{violation}");
     }

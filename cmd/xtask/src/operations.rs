@@ -53,9 +53,10 @@ pub(crate) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
         .filter_map(|line| line.strip_prefix("## "))
         .collect();
     let mut violations = Vec::new();
+    let scanner = promql::Scanner::new()?;
     for (file, query) in found.queries {
-        for name in promql::metric_names(&query) {
-            if !name.starts_with(GENERATED_PREFIX) && !known.contains(&name) {
+        for name in scanner.metric_names(&query) {
+            if !name.starts_with(GENERATED_PREFIX) && !known.contains(name) {
                 let problem = format!("{name} is not in {METRICS_PAGE}");
                 violations.push(Violation::new(&file, "metric-names", problem));
             }

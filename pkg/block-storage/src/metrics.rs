@@ -16,22 +16,19 @@ impl BlockStorageMetrics {
     /// Creates the metrics and registers each under its full name.
     pub fn register(registry: &mut MetricsRegistry) -> Self {
         let registry = registry.sub_registry_with_prefix("block_storage");
-        let metrics = Self::default();
-        registry.register(
-            "blocks_flushed",
-            "Blocks of recent spans that were copied to object storage",
-            metrics.blocks_flushed.clone(),
-        );
-        registry.register(
-            "blocks_pending",
-            "Blocks that are not in object storage yet",
-            metrics.blocks_pending.clone(),
-        );
-        registry.register(
-            "failures",
-            "Failed attempts to write, list or delete blocks in object storage",
-            metrics.failures.clone(),
-        );
-        metrics
+        Self {
+            blocks_flushed: registry.add(
+                "blocks_flushed",
+                "Blocks of recent spans that were copied to object storage",
+            ),
+            blocks_pending: registry.add(
+                "blocks_pending",
+                "Blocks that are not in object storage yet",
+            ),
+            failures: registry.add(
+                "failures",
+                "Failed attempts to write, list or delete blocks in object storage",
+            ),
+        }
     }
 }

@@ -3,8 +3,8 @@
 //! The name of a node is not suitable, because a node can be renamed and keep its blocks.
 
 use std::fmt;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -41,17 +41,10 @@ impl Origin {
     /// Writes the id unless its file exists. No block may be uploaded before, because it would
     /// count twice under the next id.
     pub(crate) fn ensure_saved(self, directory: &Path) -> io::Result<()> {
-        let path = directory.join(FILE);
-        if path.try_exists()? {
+        if directory.join(FILE).try_exists()? {
             return Ok(());
         }
-        fs::create_dir_all(directory)?;
-        let unfinished = path.with_extension("tmp");
-        let mut file = File::create(&unfinished)?;
-        writeln!(file, "{self}")?;
-        file.sync_all()?;
-        fs::rename(unfinished, path)?;
-        File::open(directory)?.sync_all()
+        durable_files::replace(directory, FILE, format!("{self}\n").as_bytes())
     }
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
@@ -80,7 +73,7 @@ mod tests {
     #[test]
     fn id_is_created_on_a_full_disk_and_saved_later() {
         let directory = tempfile::tempdir().unwrap();
-        let unfinished = directory.path().join("origin.tmp");
+        let unfinished = directory.path().join("origin.id.new");
         std::os::unix::fs::symlink("/dev/full", &unfinished).unwrap();
         let origin = Origin::of(directory.path()).unwrap();
         assert!(is_disk_full(

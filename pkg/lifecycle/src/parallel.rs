@@ -12,16 +12,9 @@ use parking_lot::Mutex;
 pub fn run_in_parallel<T: Send>(limit: usize, items: Vec<T>, work: impl Fn(T) + Sync) {
     let threads = limit.min(items.len());
     let remaining = Mutex::new(items.into_iter());
-    let work_through = || {
-        loop {
-            // In a statement of its own, so that the lock is released before the work.
-            let next = remaining.lock().next();
-            match next {
-                Some(item) => work(item),
-                None => return,
-            }
-        }
-    };
+    // A function of its own, so that the lock is released before the work.
+    let next = || remaining.lock().next();
+    let work_through = || std::iter::from_fn(next).for_each(&work);
     thread::scope(|scope| {
         for _ in 1..threads {
             let started = thread::Builder::new().spawn_scoped(scope, work_through);

@@ -1,7 +1,7 @@
 //! A shutdown signal for tasks and threads.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tokio_util::sync::CancellationToken;
@@ -48,23 +48,10 @@ impl Shutdown {
     /// Returns whether the signal has been triggered, so that
     /// `while !shutdown.wait_blocking(interval) { work() }` is a thread's loop.
     pub fn wait_blocking(&self, timeout: Duration) -> bool {
-        let deadline = Instant::now().checked_add(timeout);
         let mut triggered = self.0.triggered.lock();
-        while !*triggered {
-            match deadline {
-                Some(deadline) => {
-                    if self
-                        .0
-                        .changed
-                        .wait_until(&mut triggered, deadline)
-                        .timed_out()
-                    {
-                        break;
-                    }
-                }
-                None => self.0.changed.wait(&mut triggered),
-            }
-        }
+        self.0
+            .changed
+            .wait_while_for(&mut triggered, |triggered| !*triggered, timeout);
         *triggered
     }
 }

@@ -2,15 +2,11 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
-use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::sync::Notify;
+use futures_util::FutureExt as _;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// The long-lived tasks and threads of one owner, which joins them before it ends.
@@ -18,24 +14,15 @@ use tokio::time::timeout;
 /// Clones share the group. A panic ends only its own task, and is logged as an error with the name
 /// of the task.
 #[derive(Clone, Debug, Default)]
-pub struct TaskGroup(Arc<Group>);
+pub struct TaskGroup(watch::Sender<Running>);
 
-#[derive(Debug, Default)]
-struct Group {
-    running: Mutex<Running>,
-    ended: Notify,
-}
-
-#[derive(Debug, Default)]
-struct Running {
-    next: u64,
-    names: BTreeMap<u64, &'static str>,
-}
+/// The number of running tasks and threads, by name.
+type Running = BTreeMap<&'static str, usize>;
 
 /// Counts one task as running until it is dropped.
 struct Entry {
     group: TaskGroup,
-    id: u64,
+    name: &'static str,
 }
 
 impl TaskGroup {
@@ -53,17 +40,9 @@ impl TaskGroup {
         )]
         tokio::spawn(async move {
             let _entry = entry;
-            let mut work = pin!(work);
-            poll_fn(|context| {
-                match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context))) {
-                    Ok(poll) => poll,
-                    Err(panic) => {
-                        report(name, &*panic);
-                        Poll::Ready(())
-                    }
-                }
-            })
-            .await;
+            if let Err(panic) = AssertUnwindSafe(work).catch_unwind().await {
+                report(name, &*panic);
+            }
         });
     }
 
@@ -88,48 +67,36 @@ impl TaskGroup {
 
     /// Returns the number of running tasks and threads.
     pub fn running(&self) -> usize {
-        self.0.running.lock().names.len()
+        self.0.borrow().values().sum()
     }
 
     /// Waits until all tasks and threads have ended, for at most `deadline`.
     ///
     /// Returns the sorted names of those that are still running; they are not stopped. Cancel-safe.
     pub async fn join(&self, deadline: Duration) -> Vec<&'static str> {
-        let all_ended = async {
-            loop {
-                // Created before the check, so that no end is missed.
-                let ended = self.0.ended.notified();
-                if self.running() == 0 {
-                    return;
-                }
-                ended.await;
-            }
-        };
+        let mut changes = self.0.subscribe();
+        let all_ended = changes.wait_for(|running| running.values().all(|count| *count == 0));
         if timeout(deadline, all_ended).await.is_ok() {
             return Vec::new();
         }
-        let mut names: Vec<_> = self.0.running.lock().names.values().copied().collect();
-        names.sort_unstable();
-        names
+        let running = self.0.borrow();
+        let names = running.iter().flat_map(|(name, count)| vec![*name; *count]);
+        names.collect()
     }
 
     fn enter(&self, name: &'static str) -> Entry {
-        let mut running = self.0.running.lock();
-        let id = running.next;
-        running.next += 1;
-        running.names.insert(id, name);
-        drop(running);
-        Entry {
-            group: self.clone(),
-            id,
-        }
+        self.0
+            .send_modify(|running| *running.entry(name).or_default() += 1);
+        let group = self.clone();
+        Entry { group, name }
     }
 }
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.group.0.running.lock().names.remove(&self.id);
-        self.group.0.ended.notify_waiters();
+        self.group
+            .0
+            .send_modify(|running| *running.entry(self.name).or_default() -= 1);
     }
 }
 

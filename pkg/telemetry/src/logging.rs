@@ -2,7 +2,7 @@
 //! contain.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::fmt;
+
 use std::str::FromStr;
 
 use tracing_subscriber::EnvFilter;
@@ -24,22 +24,14 @@ pub enum LogFormat {
     Json,
 }
 
-/// Logging cannot be set up.
+/// The log level is neither a level nor a list of `target=level`.
 #[derive(Debug, thiserror::Error)]
-pub enum LoggingError {
-    /// The level is neither a level nor a list of `target=level`.
-    #[error(
-        "{origin}: {filter:?} is not one of debug, info, warn, error, or a list of target=level"
-    )]
-    Filter {
-        /// The setting or environment variable.
-        origin: &'static str,
-        /// Its value.
-        filter: String,
-        /// The error of the parser.
-        #[source]
-        source: tracing_subscriber::filter::ParseError,
-    },
+#[error("{origin}: {filter:?} is not one of debug, info, warn, error, or a list of target=level")]
+pub struct LoggingError {
+    /// The setting or environment variable.
+    origin: &'static str,
+    filter: String,
+    source: tracing_subscriber::filter::ParseError,
 }
 
 /// A text is neither `logfmt` nor `json`.
@@ -105,7 +97,7 @@ pub fn log_panics() {
 fn parse_filter(origin: &'static str, directives: &str) -> Result<EnvFilter, LoggingError> {
     EnvFilter::builder()
         .parse(directives)
-        .map_err(|source| LoggingError::Filter {
+        .map_err(|source| LoggingError {
             origin,
             filter: directives.to_owned(),
             source,
@@ -132,15 +124,6 @@ impl FromStr for LogFormat {
             "json" => Ok(Self::Json),
             other => Err(UnknownLogFormat(other.to_owned())),
         }
-    }
-}
-
-impl fmt::Display for LogFormat {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Logfmt => "logfmt",
-            Self::Json => "json",
-        })
     }
 }
 

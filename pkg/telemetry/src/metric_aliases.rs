@@ -6,6 +6,8 @@
 use std::collections::HashMap;
 use std::fmt::Write;
 
+use indexmap::IndexMap;
+
 /// An additional name for existing metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct MetricAlias {
@@ -99,7 +101,7 @@ impl MetricAlias {
     }
 
     fn write(&self, families: &HashMap<&str, &str>, out: &mut String) {
-        let mut values = Values::default();
+        let mut values = IndexMap::<String, String>::new();
         for of in self.of {
             let name = of.family();
             let family = families.get(name).copied().unwrap_or_default();
@@ -108,11 +110,14 @@ impl MetricAlias {
                     sample.label(label).is_some_and(|v| only.contains(&v))
                 });
                 if is_meant {
-                    values.add(self.series(&sample), sample.value);
+                    values
+                        .entry(self.series(&sample))
+                        .and_modify(|value| *value = sum(value, sample.value))
+                        .or_insert_with(|| sample.value.to_owned());
                 }
             }
         }
-        if values.0.is_empty() {
+        if values.is_empty() {
             return;
         }
         let (name, kind) = (self.name, self.kind.openmetrics());
@@ -121,7 +126,7 @@ impl MetricAlias {
             "# HELP {name} {}.\n# TYPE {name} {kind}",
             self.meaning()
         );
-        for (series, value) in values.in_order() {
+        for (series, value) in values {
             let _ = writeln!(out, "{series} {value}");
         }
     }
@@ -226,70 +231,13 @@ fn end_of_value(quoted: &str) -> Option<usize> {
     })
 }
 
-/// The values of all series, in the order of their first samples.
-#[derive(Default)]
-struct Values<'a>(HashMap<String, (usize, Value<'a>)>);
-
-enum Value<'a> {
-    /// The original text of a single sample.
-    Text(&'a str),
-    Sum(f64),
-    /// An exact sum, also above 2^53, where a float would be rounded.
-    WholeSum(u64),
-}
-
-impl<'a> Values<'a> {
-    fn add(&mut self, series: String, value: &'a str) {
-        let place = self.0.len();
-        match self.0.entry(series) {
-            std::collections::hash_map::Entry::Vacant(entry) => {
-                entry.insert((place, Value::Text(value)));
-            }
-            std::collections::hash_map::Entry::Occupied(mut entry) => {
-                entry.get_mut().1.add(value);
-            }
-        }
-    }
-
-    fn in_order(self) -> impl Iterator<Item = (String, String)> {
-        let mut values: Vec<_> = self.0.into_iter().collect();
-        values.sort_by_key(|(_, (place, _))| *place);
-        values
-            .into_iter()
-            .map(|(series, (_, value))| (series, value.to_string()))
-    }
-}
-
-impl Value<'_> {
-    fn add(&mut self, other: &str) {
-        let whole = match self {
-            Value::Text(text) => text.parse().ok(),
-            Value::WholeSum(sum) => Some(*sum),
-            Value::Sum(_) => None,
-        };
-        let both = whole.zip(other.parse::<u64>().ok());
-        *self = match both.and_then(|(one, other)| one.checked_add(other)) {
-            Some(sum) => Value::WholeSum(sum),
-            None => Value::Sum(self.as_f64() + other.parse::<f64>().unwrap_or(f64::NAN)),
-        };
-    }
-
-    fn as_f64(&self) -> f64 {
-        match self {
-            Value::Text(text) => text.parse().unwrap_or(f64::NAN),
-            Value::WholeSum(sum) => *sum as f64,
-            Value::Sum(sum) => *sum,
-        }
-    }
-}
-
-impl std::fmt::Display for Value<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Value::Text(text) => f.write_str(text),
-            Value::WholeSum(sum) => write!(f, "{sum}"),
-            Value::Sum(sum) => write!(f, "{sum}"),
-        }
+/// Adds two values. Whole numbers stay exact above 2^53, where a float would be rounded.
+fn sum(one: &str, other: &str) -> String {
+    let whole = |text: &str| text.parse::<u64>().ok();
+    let float = |text: &str| text.parse().unwrap_or(f64::NAN);
+    match whole(one).and_then(|one| one.checked_add(whole(other)?)) {
+        Some(sum) => sum.to_string(),
+        None => (float(one) + float(other)).to_string(),
     }
 }
 

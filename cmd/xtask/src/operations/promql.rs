@@ -3,8 +3,10 @@
 //! A name is an identifier outside braces, brackets, quotes and lists of labels that is not a
 //! function, aggregation or keyword. Grafana's variables are ignored.
 
+use regex::Regex;
+
 /// Keywords and aggregations that can occur without a following parenthesis.
-const KEYWORDS: [&str; 28] = [
+const KEYWORDS: [&str; 30] = [
     "and",
     "atan2",
     "avg",
@@ -14,6 +16,8 @@ const KEYWORDS: [&str; 28] = [
     "count_values",
     "end",
     "group",
+    "group_left",
+    "group_right",
     "inf",
     "limit_ratio",
     "limitk",
@@ -34,53 +38,37 @@ const KEYWORDS: [&str; 28] = [
     "INF",
     "NAN",
 ];
-/// Keywords that can be followed by a list of labels in parentheses.
-const BEFORE_LABELS: [&str; 6] = [
-    "by",
-    "without",
-    "on",
-    "ignoring",
-    "group_left",
-    "group_right",
-];
 
-/// Returns the names of metrics in `expression`, in order.
-pub(super) fn metric_names(expression: &str) -> Vec<String> {
-    let mut rest = without_label(expression);
-    let mut names = Vec::new();
-    while let Some(first) = rest.chars().next() {
-        rest = match first {
-            '"' | '\'' | '`' => after_quote(rest, first),
-            '{' => after(rest, '}'),
-            '[' => after(rest, ']'),
-            '#' => rest.split_once('\n').map_or("", |(_, rest)| rest),
-            '$' => {
-                let rest = rest.trim_start_matches('$');
-                match rest.starts_with('{') {
-                    true => after(rest, '}'),
-                    false => split(rest, is_in_name).1,
-                }
-            }
-            '0'..='9' | '.' => split(rest, |c| c.is_ascii_alphanumeric() || c == '.').1,
-            'a'..='z' | 'A'..='Z' | '_' | ':' => {
-                let (name, after_name) = split(rest, is_in_name);
-                let next = after_name.trim_start();
-                if BEFORE_LABELS.contains(&name) {
-                    match next.starts_with('(') {
-                        true => after(next, ')'),
-                        false => next,
-                    }
-                } else {
-                    if !next.starts_with('(') && !KEYWORDS.contains(&name) {
-                        names.push(name.to_owned());
-                    }
-                    after_name
-                }
-            }
-            other => rest.strip_prefix(other).unwrap_or_default(),
-        };
+/// A string in any of the three kinds of quotes.
+const STRING: &str = r#""(\\.|[^"\\])*"|'(\\.|[^'\\])*'|`[^`]*`"#;
+
+/// The tokens that can contain letters. The first alternative that matches counts.
+const TOKEN: &str = r"(?x)
+      STRING
+    | \{ (STRING | [^}])* \}        # matchers, or the name of a variable
+    | \[ [^\]]* \]                  # a range
+    | \# .*                         # a comment
+    | \$ [\w:]*                     # a variable
+    | [0-9.] [0-9a-zA-Z.]*          # a number or a duration
+    | (by | without | on | ignoring | group_left | group_right) \s* \( [^)]* \)
+    | [\w:]+ \s* \(                 # a function
+    | (?<name> [\w:]+ )
+";
+
+/// Splits expressions into tokens.
+pub(super) struct Scanner(Regex);
+
+impl Scanner {
+    pub(super) fn new() -> Result<Self, regex::Error> {
+        Regex::new(&TOKEN.replace("STRING", STRING)).map(Self)
     }
-    names
+
+    /// Returns the names of metrics in `expression`, in order.
+    pub(super) fn metric_names<'a>(&self, expression: &'a str) -> Vec<&'a str> {
+        let tokens = self.0.captures_iter(without_label(expression));
+        let names = tokens.filter_map(|token| Some(token.name("name")?.as_str()));
+        names.filter(|name| !KEYWORDS.contains(name)).collect()
+    }
 }
 
 /// Removes the last argument of Grafana's `label_values(selector, label)`, which is a label.
@@ -91,51 +79,13 @@ fn without_label(expression: &str) -> &str {
     expression.rsplit_once(',').map_or("", |(query, _)| query)
 }
 
-fn is_in_name(c: char) -> bool {
-    c.is_ascii_alphanumeric() || c == '_' || c == ':'
-}
-
-fn split(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
-    let end = text.find(|c| !belongs(c)).unwrap_or(text.len());
-    text.split_at(end)
-}
-
-/// Returns the text after a quoted string at the start of `text`.
-fn after_quote(text: &str, quote: char) -> &str {
-    let mut is_escaped = true;
-    for (place, c) in text.char_indices() {
-        if c == quote && !is_escaped {
-            return text.get(place + 1..).unwrap_or_default();
-        }
-        // The opening quote counts as escaped.
-        is_escaped = c == '\\' && !is_escaped;
-    }
-    ""
-}
-
-/// Returns the text after the next `end` outside quotes.
-fn after(mut text: &str, end: char) -> &str {
-    while let Some(first) = text.chars().next() {
-        text = match first {
-            '"' | '\'' | '`' => after_quote(text, first),
-            c => {
-                let rest = text.strip_prefix(c).unwrap_or_default();
-                if c == end {
-                    return rest;
-                }
-                rest
-            }
-        };
-    }
-    ""
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn only_names_of_metrics_are_found() {
+        let scanner = Scanner::new().unwrap();
         for (expression, want) in [
             ("up", &["up"][..]),
             (
@@ -159,7 +109,7 @@ mod tests {
             ("max(a) without (b) == 0x1F", &["a"]),
             ("{__name__=\"a\"}", &[]),
         ] {
-            assert_eq!(metric_names(expression), want, "{expression}");
+            assert_eq!(scanner.metric_names(expression), want, "{expression}");
         }
     }
 }

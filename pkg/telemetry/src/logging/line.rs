@@ -74,11 +74,7 @@ pub(super) fn write_pair(
 }
 
 fn must_be_quoted(character: char) -> bool {
-    character == ' '
-        || character == '='
-        || character == '"'
-        || character == '\\'
-        || is_unprintable(character)
+    matches!(character, ' ' | '=' | '"' | '\\') || is_unprintable(character)
 }
 
 /// Whether a character could make a log line look like another one: control characters, line and

@@ -81,7 +81,7 @@ fn hostile_strings_stay_within_their_value() {
         let lines = lines_of(format, || {
             tracing::info!(target: "t", tenant = hostile, display = %hostile, "{hostile}");
         });
-        assert_eq!(lines.len(), 1, "{format}");
+        assert_eq!(lines.len(), 1, "{format:?}");
         let escaped = r#""a\nlevel=error msg=forged\r\u001b[31m\u202e\u2028\u0000\"\\""#;
         assert_eq!(lines[0].matches(escaped).count(), 3, "{}", lines[0]);
     }
