@@ -192,26 +192,16 @@ impl Page {
 fn family_of<'a>(
     families: &'a BTreeMap<String, Family>,
     name: &str,
-) -> Option<(&'a str, &'a Family)> {
-    let found = |base: &str| families.get_key_value(base);
-    let with_ending = || {
-        let base = |ending: &&str| name.strip_suffix(ending);
-        let all = [
-            "_total", "_created", "_bucket", "_sum", "_count", "_gsum", "_gcount", "_info",
-        ];
-        all.into_iter().find_map(|ending| {
-            let base = base(&ending)?;
-            // Some targets name the family of a counter with its suffix.
-            let named = found(base).or_else(|| match ending {
-                "_created" => found(&format!("{base}_total")),
-                _ => None,
-            })?;
-            suffixes(named.1.kind).contains(&ending).then_some(named)
-        })
-    };
-    found(name)
-        .or_else(with_ending)
-        .map(|(name, family)| (name.as_str(), family))
+) -> Option<(&'a String, &'a Family)> {
+    families.get_key_value(name).or_else(|| {
+        let (base, suffix) = name.split_at(name.rfind('_')?);
+        // Some targets name the family of a counter with its suffix.
+        let found = families.get_key_value(base).or_else(|| match suffix {
+            "_created" => families.get_key_value(&format!("{base}_total")),
+            _ => None,
+        })?;
+        suffixes(found.1.kind).contains(&suffix).then_some(found)
+    })
 }
 
 fn metric_type(value: &str) -> Option<MetricType> {

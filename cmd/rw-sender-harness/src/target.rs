@@ -125,12 +125,10 @@ impl Target {
     ) {
         let family = page.family(sample);
         let timestamp_ms = sample.timestamp_ms.unwrap_or(at_ms);
-        let counts = family.and_then(|family| family.kind).is_some_and(|kind| {
-            matches!(
-                kind,
-                MetricType::Counter | MetricType::Histogram | MetricType::Summary
-            )
-        });
+        let counts = matches!(
+            family.and_then(|family| family.kind),
+            Some(MetricType::Counter | MetricType::Histogram | MetricType::Summary)
+        );
         let metadata = family.map(|family| Metadata {
             kind: family.kind.unwrap_or(MetricType::Unknown),
             help: &family.help,
@@ -186,7 +184,6 @@ impl Target {
         at_ms: i64,
         sink: &mut impl SampleSink,
     ) {
-        let mut buffer = LabelSetBuf::new();
         for (id, series) in scraped {
             let last_ms = series.points.last().map(|point| point.timestamp_ms);
             let before = self.known.get(&id);
@@ -196,20 +193,7 @@ impl Target {
                 is_timed_by_scrape: last_ms == Some(at_ms),
             };
             if !series.points.is_empty() {
-                begin(&id, &mut buffer, sink);
-                series
-                    .started_ms
-                    .into_iter()
-                    .for_each(|ms| sink.started(ms));
-                series
-                    .metadata
-                    .into_iter()
-                    .for_each(|metadata| sink.metric(metadata));
-                let name = Series {
-                    name: &id.0,
-                    le: None,
-                };
-                sink.series(name, &series.points, series.exemplar);
+                series.write(&id, sink);
             }
             self.known.insert(id, known);
         }
@@ -217,29 +201,36 @@ impl Target {
 
     /// Writes staleness markers for series that have disappeared.
     fn end_missing_series(&mut self, at_ms: i64, sink: &mut impl SampleSink) {
-        let mut buffer = LabelSetBuf::new();
         let scrape = self.scrapes;
         self.known.retain(|id, known| {
             let is_there = known.scrape == scrape;
             if !is_there && known.is_timed_by_scrape && known.last_ms < at_ms {
-                begin(id, &mut buffer, sink);
-                let name = Series {
-                    name: &id.0,
-                    le: None,
+                let marker = Found {
+                    points: vec![Point::stale(at_ms)],
+                    ..Found::default()
                 };
-                sink.series(name, &[Point::stale(at_ms)], None);
+                marker.write(id, sink);
             }
             is_there
         });
     }
 }
 
-fn begin((_, labels): &Identity, buffer: &mut LabelSetBuf, sink: &mut impl SampleSink) {
-    buffer.clear();
-    for (name, value) in labels {
-        buffer.push(name, value);
+impl Found<'_> {
+    fn write(&self, (name, labels): &Identity, sink: &mut impl SampleSink) {
+        let mut buffer = LabelSetBuf::new();
+        for (name, value) in labels {
+            buffer.push(name, value);
+        }
+        sink.label_set(buffer.finish());
+        if let Some(started_ms) = self.started_ms {
+            sink.started(started_ms);
+        }
+        if let Some(metadata) = self.metadata {
+            sink.metric(metadata);
+        }
+        sink.series(Series { name, le: None }, &self.points, self.exemplar);
     }
-    sink.label_set(buffer.finish());
 }
 
 /// Converts an exemplar; `None` if it has other labels than a trace id.

@@ -189,15 +189,7 @@ fn two_dashes(args: impl IntoIterator<Item = OsString>) -> impl Iterator<Item = 
 }
 
 fn has_one_dash(arg: &str) -> bool {
-    arg.strip_prefix('-').is_some_and(|flag| {
-        let mut letters = flag.chars();
-        letters
-            .by_ref()
-            .take(2)
-            .filter(char::is_ascii_alphabetic)
-            .count()
-            == 2
-    })
+    matches!(arg.as_bytes(), [b'-', a, b, ..] if a.is_ascii_alphabetic() && b.is_ascii_alphabetic())
 }
 
 #[cfg(test)]
