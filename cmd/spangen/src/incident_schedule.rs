@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use telemetry::Expected as _;
+
 use crate::workload::Workload;
 
 /// The usual workload, and one for each incident.
@@ -33,7 +35,7 @@ impl Workloads {
     /// Returns the workload for a time since the start of the run.
     pub(crate) fn at(&mut self, elapsed: Duration) -> &mut Workload {
         let index = current_incident(self.every, self.incidents.len(), elapsed);
-        match index.and_then(|index| self.incidents.get_mut(index)) {
+        match index.and_then(|index| self.incidents.get_mut(index).expected()) {
             Some((_, workload)) => workload,
             None => &mut self.usual,
         }
@@ -42,7 +44,7 @@ impl Workloads {
     /// Returns the name of the current incident.
     pub(crate) fn incident(&self, elapsed: Duration) -> Option<&str> {
         let index = current_incident(self.every, self.incidents.len(), elapsed)?;
-        let (name, _) = self.incidents.get(index)?;
+        let (name, _) = self.incidents.get(index).expected()?;
         Some(name)
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::BufMut;
+use telemetry::Expected as _;
 
 use crate::protobuf_writer::{Content, Message, Placeholder};
 use crate::trace::{Attributes, Kind, Resource, Span, Trace, Value};
@@ -82,7 +83,7 @@ impl Template {
         let mut request = Message::default();
         for (resource, scopes) in groups {
             let mut inner = Message::default();
-            if let Some(resource) = resources.get(resource) {
+            if let Some(resource) = resources.get(resource).expected() {
                 let mut message = Message::default();
                 encode_attributes(&mut message, 1, &resource.attributes);
                 inner.message(1, &message);
@@ -120,7 +121,7 @@ impl Template {
             out.put_slice(fixed);
             values.write(placeholder.content, out);
             let length = placeholder.content.length();
-            rest = replaced.get(length..).unwrap_or_default();
+            rest = replaced.get(length..).expected().unwrap_or_default();
             position = placeholder.offset + length;
         }
         out.put_slice(rest);
@@ -197,11 +198,9 @@ fn encode_span(span: &Span, trace: u32, index: u32, first: u32, trace_end: u64) 
     match span.churn {
         None => message.bytes(5, span.name.as_bytes()),
         Some(label_set) => {
-            let fixed = span
-                .name
-                .len()
-                .saturating_sub(crate::trace::GENERATION_DIGITS);
-            let fixed = span.name.as_bytes().get(..fixed).unwrap_or_default();
+            let name = span.name.as_bytes();
+            let (fixed, _) =
+                name.split_at(name.len().saturating_sub(crate::trace::GENERATION_DIGITS));
             message.placeholder_bytes(5, fixed, Content::Generation(label_set));
         }
     }

@@ -16,6 +16,7 @@ mod incident;
 mod topology_file;
 mod trace_generator;
 
+use telemetry::Expected as _;
 use topology_file::Queue;
 
 /// The built-in topology, as YAML.
@@ -113,7 +114,7 @@ impl Topology {
 
     /// Generates a trace: one request from outside with all the calls that it causes.
     pub(crate) fn trace(&self, random: &mut StdRng) -> Trace {
-        let total = self.entries.last().map_or(0.0, |(sum, _)| *sum);
+        let total = self.entries.last().expected().map_or(0.0, |(sum, _)| *sum);
         let pick = random.random::<f64>() * total;
         let entry = self.entries.iter().find(|(sum, _)| pick < *sum);
         entry.map_or_else(Trace::new, |(_, operation)| {

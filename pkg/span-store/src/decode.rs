@@ -13,6 +13,7 @@ mod values;
 
 use otlp::protobuf_reader::Fields;
 use otlp::{KeyValue, Request, ResourceSpans, ScopeSpans, Span, WireError};
+use telemetry::Expected as _;
 use traceql::ast::Scope;
 use traceql::columns::{ColumnKey, Projection, SpanColumns};
 
@@ -265,7 +266,7 @@ fn copy_fields_without_column(message: &[u8], rest: &mut Vec<u8>) -> Result<(), 
         };
         if !matches!(number, 1 | 2 | 4..=9 | 15) {
             let length = before.len() - fields.rest().len();
-            rest.extend_from_slice(before.get(..length).unwrap_or_default());
+            rest.extend_from_slice(before.get(..length).expected().unwrap_or_default());
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use api::services::{NodeKind, RequestStats};
 use api::tenants::MissingNode;
 use maud::{Markup, Render, html};
+use telemetry::Expected as _;
 
 use crate::format::quantile;
 use crate::links::Link;
@@ -145,7 +146,7 @@ fn rfc3339(ms: i64) -> Option<String> {
 }
 
 fn clock(rfc3339: &str) -> &str {
-    let (_, clock) = rfc3339.split_once('T').unwrap_or_default();
+    let (_, clock) = rfc3339.split_once('T').expected().unwrap_or_default();
     clock.trim_end_matches('Z')
 }
 

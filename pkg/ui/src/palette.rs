@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use maud::{Markup, html};
+use telemetry::Expected as _;
 
 /// The classes of the colors. People with any common color blindness can tell neighbors apart.
 const CLASSES: [&str; 8] = ["c0", "c1", "c2", "c3", "c4", "c5", "c6", "c7"];
@@ -23,7 +24,7 @@ impl<'a> Palette<'a> {
 
     /// Returns the class of a name.
     pub(crate) fn class(&self, name: &str) -> &'static str {
-        self.0.get(name).copied().unwrap_or("c0")
+        self.0.get(name).expected().unwrap_or(&"c0")
     }
 
     /// Renders a square with the color of a name.
@@ -34,7 +35,8 @@ impl<'a> Palette<'a> {
 
 /// Returns the class of the color at a place.
 pub(crate) fn class(place: usize) -> &'static str {
-    CLASSES.get(place % CLASSES.len()).copied().unwrap_or("c0")
+    let class = CLASSES.get(place % CLASSES.len()).expected();
+    class.unwrap_or(&"c0")
 }
 
 /// Renders a square with the color of a class.

@@ -13,6 +13,7 @@ use crate::elements::{fact, name, shown, time_of_day};
 use crate::format::{counted, duration, exact, percent};
 use crate::frame::{Frame, Page};
 use crate::palette::Palette;
+use telemetry::Expected as _;
 use tree::{Row, Tree};
 
 /// The largest number of spans on the page.
@@ -126,7 +127,8 @@ pub fn page(frame: &Frame, trace: &Trace, opened: Option<&str>) -> String {
     let tree = Tree::of(&trace.spans);
     let services = services(&trace.spans, &tree);
     let palette = Palette::of(services.iter().map(|(name, _)| *name));
-    let root = tree.rows.first().and_then(|row| trace.spans.get(row.span));
+    let root = tree.rows.first();
+    let root = root.and_then(|row| trace.spans.get(row.span).expected());
     let orphans = tree.rows.iter().filter(|row| row.lacks_parent).count();
     let content = html! {
         p.up { a href=(frame.link(Page::Query.path())) { "Query" } }
@@ -260,7 +262,7 @@ fn waterfall(
         }
         ol.waterfall #spans {
             @for row in tree.rows.iter().take(MAX_ROWS) {
-                @if let Some(span) = trace.spans.get(row.span) {
+                @if let Some(span) = trace.spans.get(row.span).expected() {
                     li data-name={ (span.source.service) " " (span.name) } {
                         details #{ "span-" (span.id) } open[opened == Some(span.id.as_str())] {
                             (line(span, row, tree, palette))

@@ -93,7 +93,7 @@ fn truth_of(trace: &Trace, delays: &[Duration]) -> (Value, Value, Value) {
 
 #[test]
 fn each_kind_of_edge_has_its_names_and_sides() {
-    let (edges, unpaired, spans) = truth_of(&trace(), &[]);
+    let (edges, unpaired, spans) = truth_of(&trace(), &[Duration::ZERO; 7]);
     let edge = |client, server, kind, absent: Value, failed, observed: [u64; 3]| {
         json!({
             "client": client, "server": server, "connection_type": kind, "absent": absent,

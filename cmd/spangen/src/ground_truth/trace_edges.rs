@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use telemetry::Expected as _;
+
 use super::{EdgeKey, Side, Spans, UnpairedSpan};
 use crate::trace::{Attributes, Kind, Resource, Span, Trace, Value};
 
@@ -69,7 +71,7 @@ impl TraceEdges {
         let number = u32::try_from(self.traces).unwrap_or(u32::MAX);
         self.traces += 1;
         self.spans.generated += trace.len() as u64;
-        let delay = |index: usize| delays.get(index).copied().unwrap_or_default();
+        let delay = |index: usize| delays.get(index).copied().expected().unwrap_or_default();
         let mut paired = vec![false; trace.len()];
         let mut builder = EdgeBuilder {
             graph: self,
@@ -87,13 +89,13 @@ impl TraceEdges {
             }
             let mut others = trace.iter().enumerate();
             let other = others.find(|(other, span)| {
-                let is_free = paired.get(*other).is_some_and(|paired| !paired);
+                let is_free = paired.get(*other).expected() == Some(&false);
                 let in_time = delay(*other).abs_diff(delay(index)) < wait;
                 is_server(span) && span.parent == Some(index) && is_free && in_time
             });
             match other {
                 Some((other, server)) => {
-                    if let Some(paired) = paired.get_mut(other) {
+                    if let Some(paired) = paired.get_mut(other).expected() {
                         *paired = true;
                     }
                     builder.pair(span, server);
@@ -201,7 +203,7 @@ impl EdgeBuilder<'_> {
     }
 
     fn resource(&self, span: &Span) -> Option<&Attributes> {
-        Some(&self.resources.get(span.resource)?.attributes)
+        Some(&self.resources.get(span.resource).expected()?.attributes)
     }
 }
 

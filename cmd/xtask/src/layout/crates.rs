@@ -31,8 +31,8 @@ const LEVELS: [&[&str]; 7] = [
         "pkg/settings-derive",
         "pkg/traceql",
     ],
-    &["pkg/lifecycle", "pkg/telemetry", "pkg/settings", "pkg/ui"],
-    &["pkg/server", "pkg/overrides", "pkg/migration"],
+    &["pkg/lifecycle", "pkg/telemetry", "pkg/settings"],
+    &["pkg/server", "pkg/overrides", "pkg/migration", "pkg/ui"],
     &[
         "pkg/registry",
         "pkg/remote-write",

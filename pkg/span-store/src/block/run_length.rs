@@ -19,7 +19,7 @@ pub(super) fn encode(values: &[u32], width: u32, out: &mut Vec<u8>) {
     let mut rest = values;
     let mut packed = 0;
     while let Some(value) = rest.get(packed) {
-        let after = rest.get(packed..).unwrap_or_default();
+        let after = rest.get(packed..).expected().unwrap_or_default();
         let run = after.iter().take_while(|it| *it == value).count();
         // A bit-packed part has a multiple of eight values.
         let missing = packed.next_multiple_of(8) - packed;

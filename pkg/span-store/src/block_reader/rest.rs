@@ -55,7 +55,7 @@ impl BlockReader {
                 Ok(())
             });
             if let Ok(mut span) = span {
-                span.start_time_unix_nano = columns.starts_ns.get(row).copied().unwrap_or_default();
+                span.start_time_unix_nano = *columns.starts_ns.get(row).expected().unwrap_or(&0);
                 decoder.add_span(&span, 0, &attributes);
                 rows.push(row);
             }

@@ -85,7 +85,7 @@ impl AttributeColumns {
         let Some(KeyColumn {
             values: Some(values),
             ..
-        }) = self.columns.get_mut(column)
+        }) = self.columns.get_mut(column).expected()
         else {
             return false;
         };

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use hashbrown::HashMap;
 use otlp::Span;
+use telemetry::Expected as _;
 use traceql::ast::Scope;
 use traceql::columns::{ChildRows, ColumnKey, Projection};
 
@@ -98,10 +99,10 @@ impl Children {
         if self.spans.is_empty() {
             return ChildRows::default();
         }
-        let position = |span: &u32| order.positions.get(*span as usize).copied().unwrap_or(0);
+        let position = |span: &u32| *order.positions.get(*span as usize).expected().unwrap_or(&0);
         let mut ends = vec![0_u32; order.positions.len()];
         for span in &self.spans {
-            if let Some(count) = ends.get_mut(position(span) as usize) {
+            if let Some(count) = ends.get_mut(position(span) as usize).expected() {
                 *count += 1;
             }
         }
@@ -114,7 +115,7 @@ impl Children {
         let mut next = ends.clone();
         let mut positions = vec![0; self.spans.len()];
         for (place, span) in positions.iter_mut().zip(&self.spans).rev() {
-            if let Some(next) = next.get_mut(position(span) as usize) {
+            if let Some(next) = next.get_mut(position(span) as usize).expected() {
                 *next -= 1;
                 *place = *next;
             }

@@ -1,6 +1,7 @@
 //! A dictionary of values: numbers each distinct value, in the order in which they appear.
 
 use hashbrown::HashTable;
+use telemetry::Expected as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::block::schema::ValueType;
@@ -86,9 +87,9 @@ fn spread(hash: u32) -> u64 {
 
 #[inline]
 fn slice<'a>(bytes: &'a [u8], ends: &[u32], number: u32) -> &'a [u8] {
-    let end = |number: u32| ends.get(number as usize).map_or(0, |end| *end as usize);
+    let end = |number: u32| *ends.get(number as usize).expected().unwrap_or(&0) as usize;
     let start = number.checked_sub(1).map_or(0, end);
-    bytes.get(start..end(number)).unwrap_or_default()
+    bytes.get(start..end(number)).expected().unwrap_or_default()
 }
 
 impl ValueColumn {
@@ -109,7 +110,7 @@ impl ValueColumn {
                 Some(positions) => positions.get(*row as usize).copied().unwrap_or(u32::MAX),
                 None => *row,
             };
-            if let Some(place) = rows.get_mut(position as usize) {
+            if let Some(place) = rows.get_mut(position as usize).expected() {
                 *place = number + 1;
             }
         }

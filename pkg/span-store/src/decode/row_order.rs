@@ -59,12 +59,18 @@ impl TraceIds {
 
     /// Returns the order of the spans.
     pub(crate) fn order(&self) -> RowOrder {
-        let id = |number: &u32| self.ids.get(*number as usize).copied().unwrap_or_default();
+        let id = |number: &u32| {
+            *self
+                .ids
+                .get(*number as usize)
+                .expected()
+                .unwrap_or(&[0; 16])
+        };
         let mut traces: Vec<u32> = (0..self.ids.len() as u32).collect();
         traces.sort_unstable_by_key(id);
         let mut counts = vec![0_u32; self.ids.len()];
         for trace in &self.rows {
-            if let Some(count) = counts.get_mut(*trace as usize) {
+            if let Some(count) = counts.get_mut(*trace as usize).expected() {
                 *count += 1;
             }
         }
@@ -81,7 +87,7 @@ impl TraceIds {
         }
         let mut next = counts;
         let place = |trace: &u32| {
-            let next = next.get_mut(*trace as usize)?;
+            let next = next.get_mut(*trace as usize).expected()?;
             *next += 1;
             Some(*next - 1)
         };
@@ -98,7 +104,7 @@ impl RowOrder {
     pub(crate) fn apply<T: Copy + Default>(&self, values: &[T]) -> Vec<T> {
         let mut sorted = vec![T::default(); values.len()];
         for (position, value) in self.positions.iter().zip(values) {
-            if let Some(place) = sorted.get_mut(*position as usize) {
+            if let Some(place) = sorted.get_mut(*position as usize).expected() {
                 *place = *value;
             }
         }

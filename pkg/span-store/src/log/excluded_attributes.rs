@@ -2,6 +2,7 @@
 
 use otlp::protobuf_reader::Fields;
 use otlp::{KeyValue, WireError};
+use telemetry::Expected as _;
 
 use crate::protobuf::push_field;
 
@@ -74,7 +75,7 @@ fn copy(
             continue;
         }
         let length = before.len() - fields.rest().len();
-        out.extend_from_slice(before.get(..length).unwrap_or_default());
+        out.extend_from_slice(before.get(..length).expected().unwrap_or_default());
     }
 }
 

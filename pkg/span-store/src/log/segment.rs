@@ -258,9 +258,9 @@ fn corrupt(error: RecordError) -> io::Error {
 fn write_both(mut file: &File, header: &[u8], request: &[u8]) -> io::Result<()> {
     let written = file.write_vectored(&[IoSlice::new(header), IoSlice::new(request)])?;
     match written.checked_sub(header.len()) {
-        Some(written) => file.write_all(request.get(written..).unwrap_or_default()),
+        Some(written) => file.write_all(request.get(written..).expected().unwrap_or_default()),
         None => {
-            file.write_all(header.get(written..).unwrap_or_default())?;
+            file.write_all(header.get(written..).expected().unwrap_or_default())?;
             file.write_all(request)
         }
     }

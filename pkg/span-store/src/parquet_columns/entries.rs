@@ -1,6 +1,7 @@
 //! The entries of a dictionary: byte strings in one allocation.
 
 use bytes::Buf as _;
+use telemetry::Expected as _;
 
 use super::DecodeError;
 use super::hybrid::take;
@@ -45,7 +46,7 @@ impl Entries {
         let mut start = 0;
         self.ends.iter().map(move |end| {
             let end = *end as usize;
-            let entry = self.bytes.get(start..end).unwrap_or_default();
+            let entry = self.bytes.get(start..end).expected().unwrap_or_default();
             start = end;
             entry
         })

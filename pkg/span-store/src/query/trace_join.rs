@@ -103,7 +103,7 @@ fn gather(sources: &[&SpanColumns], traces: TraceRows, rows: &[Place]) -> SpanCo
             return Vec::new();
         }
         let value = |place: &Place| {
-            let source = sources.get(place.source as usize)?;
+            let source = sources.get(place.source as usize).expected()?;
             field(source).get(place.row as usize).copied()
         };
         rows.iter()
@@ -146,7 +146,7 @@ fn gather_children(sources: &[&ChildRows], rows: &[Place]) -> ChildRows {
 
 /// Returns the events or links of some spans.
 fn child_range(ends: &[u32], spans: Range<usize>) -> Range<usize> {
-    let end = |span: usize| ends.get(span).map_or(0, |end| *end as usize);
+    let end = |span: usize| ends.get(span).expected().map_or(0, |end| *end as usize);
     let start = spans.start.checked_sub(1).map_or(0, end);
     start..spans.end.checked_sub(1).map_or(0, end).max(start)
 }
@@ -173,14 +173,14 @@ fn gather_column(sources: &[Option<&Column>], rows: &[Place]) -> Column {
         .map(|source| vec![0; source.map_or(0, |column| column.values.len())])
         .collect();
     let mut index_of = |place: &Place| {
-        let column = (*sources.get(place.source as usize)?)?;
+        let column = (*sources.get(place.source as usize).expected()?)?;
         let index = column.index(place.row as usize);
         let new_index = new_indexes
             .get_mut(place.source as usize)?
             .get_mut(index)
             .filter(|_| index > 0)?;
         if *new_index == 0 {
-            *new_index = dictionary.index(column.values.get(index)?);
+            *new_index = dictionary.index(column.values.get(index).expected()?);
         }
         Some(*new_index)
     };
@@ -283,7 +283,8 @@ fn retain_children(children: &mut ChildRows, kept_spans: &[Range<usize>]) {
         .collect();
     let mut count = 0;
     for (spans, range) in kept_spans.iter().zip(&kept) {
-        for end in children.ends.get_mut(spans.clone()).unwrap_or_default() {
+        let ends = children.ends.get_mut(spans.clone()).expected();
+        for end in ends.unwrap_or_default() {
             *end = count + (*end - range.start as u32);
         }
         count += range.len() as u32;

@@ -2,6 +2,7 @@
 
 use memchr::memmem::Finder;
 use otlp::{Request, Span, WireError};
+use telemetry::Expected as _;
 
 use super::source::{self, Source, Spans};
 use super::{Progress, QueryError, QueryOutcome, QueryRunner, QueryScope};
@@ -57,7 +58,7 @@ impl Source {
             Spans::Chunk(segment, chunk) => {
                 // Clients may send ids without leading zeros.
                 let zeros = trace_id.iter().take_while(|byte| **byte == 0).count();
-                let id = trace_id.get(zeros..).unwrap_or_default();
+                let id = trace_id.get(zeros..).expected().unwrap_or_default();
                 let finder = Finder::new(id);
                 let mut trace = TraceBuilder::default();
                 for record in &source::read_chunk(segment, chunk)? {

@@ -6,6 +6,7 @@ use api::services::{
     EdgeSummary, NodeKind, RequestHistory, RequestStats, ServiceSummary, ServicesResponse,
     Unconnected,
 };
+use telemetry::Expected as _;
 
 use crate::format::error_ratio;
 use crate::health::Health;
@@ -119,7 +120,8 @@ impl<'a> Graph<'a> {
             edge.ends = (place(edge.ends.0), place(edge.ends.1));
         }
         let mut kept = kept.into_iter();
-        self.nodes.retain(|_| kept.next().unwrap_or_default());
+        self.nodes
+            .retain(|_| kept.next().expected().unwrap_or_default());
         found.into_iter().filter(|is_found| *is_found).count()
     }
 

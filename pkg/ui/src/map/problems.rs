@@ -1,6 +1,7 @@
 //! The status line above the map: is something broken, and where does it start?
 
 use maud::{Markup, html};
+use telemetry::Expected as _;
 
 use super::graph::{Graph, Node};
 use super::text::shortened;
@@ -125,7 +126,7 @@ fn errors(node: &Node<'_>) -> String {
 }
 
 fn times(node: &Node<'_>) -> String {
-    let slowdown = node.slowdown;
+    let slowdown = node.slowdown.expected();
     slowdown.map_or_else(String::new, |slowdown| format!("{}×", slowdown.round()))
 }
 

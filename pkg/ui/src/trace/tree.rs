@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use telemetry::Expected as _;
+
 use super::Span;
 
 /// The spans of a trace, in the order of the page.
@@ -32,7 +34,7 @@ impl Tree {
         let mut order: Vec<usize> = (0..spans.len()).collect();
         // Of two spans that start together, the longer one is shown first.
         order.sort_by_key(|at| {
-            let span = spans.get(*at);
+            let span = spans.get(*at).expected();
             span.map(|span| (span.start_ns, std::cmp::Reverse(span.duration_ns)))
         });
         let places: HashMap<&str, usize> = spans
@@ -43,11 +45,13 @@ impl Tree {
         let mut children: Vec<Vec<usize>> = vec![Vec::new(); spans.len()];
         let mut roots: Vec<(usize, bool)> = Vec::new();
         for at in order.iter().copied() {
-            let parent_id = spans.get(at).and_then(|span| span.parent_id.as_deref());
+            let span = spans.get(at).expected();
+            let parent_id = span.and_then(|span| span.parent_id.as_deref());
             let parent = parent_id.and_then(|id| places.get(id)).copied();
             match parent.filter(|parent| *parent != at) {
                 Some(parent) => children
                     .get_mut(parent)
+                    .expected()
                     .into_iter()
                     .for_each(|own| own.push(at)),
                 None => roots.push((at, parent_id.is_some())),
@@ -60,7 +64,7 @@ impl Tree {
         place(roots, &children, &mut is_placed, &mut rows);
         // Spans that are their own ancestors cannot be reached from a root.
         for at in order {
-            if is_placed.get(at) == Some(&false) {
+            if is_placed.get(at).expected() == Some(&false) {
                 place(vec![(at, true)], &children, &mut is_placed, &mut rows);
             }
         }
@@ -107,13 +111,13 @@ fn place(
             lacks_parent,
         });
         while let Some(row) = open.pop() {
-            match is_placed.get_mut(row.span) {
+            match is_placed.get_mut(row.span).expected() {
                 Some(placed) if !*placed => *placed = true,
                 _ => continue,
             }
             rows.push(row);
-            let own = children.get(row.span).into_iter().flatten().rev();
-            open.extend(own.map(|span| Row {
+            let own = children.get(row.span).expected().into_iter().flatten();
+            open.extend(own.rev().map(|span| Row {
                 span: *span,
                 depth: row.depth + 1,
                 lacks_parent: false,
@@ -127,7 +131,10 @@ fn own_times(spans: &[Span], children: &[Vec<usize>]) -> Vec<u64> {
     let own = |(span, children): (&Span, &Vec<usize>)| {
         let end_ns = end_of(span);
         let (mut covered_until, mut covered) = (span.start_ns, 0);
-        for child in children.iter().filter_map(|child| spans.get(*child)) {
+        for child in children
+            .iter()
+            .filter_map(|child| spans.get(*child).expected())
+        {
             let from = child.start_ns.max(covered_until);
             let until = end_of(child).min(end_ns);
             covered += until.saturating_sub(from);

@@ -3,6 +3,8 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+use telemetry::Expected as _;
+
 use super::Neighbors;
 
 /// A layer may have this many nodes on any map, and more on a large one.
@@ -113,7 +115,7 @@ fn sequence(nodes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
             let balance = |node: usize| incoming[node].cast_signed() - outgoing[node].cast_signed();
             (0..left.len()).min_by_key(|position| balance(left[*position]))
         };
-        let node = left.remove(sink.or_else(source).or_else(caller).unwrap_or(0));
+        let node = left.remove(sink.or_else(source).or_else(caller).expected().unwrap_or(0));
         match sink {
             Some(_) => last.push(node),
             None => first.push(node),
