@@ -179,7 +179,7 @@ fn services<'a>(spans: &'a [Span], tree: &Tree) -> Vec<(&'a str, ServiceShare)> 
         let share = shares.entry(&span.source.service).or_default();
         share.spans += 1;
         share.errors += u64::from(span.is_error);
-        share.own_ns += own_ns;
+        share.own_ns = share.own_ns.saturating_add(*own_ns);
     }
     let mut shares: Vec<_> = shares.into_iter().collect();
     shares.sort_by_key(|(_, share)| std::cmp::Reverse(share.own_ns));
@@ -214,8 +214,8 @@ fn missing_parents(orphans: usize) -> Markup {
 
 /// Renders where the time was spent.
 fn shares(services: &[(&str, ServiceShare)], palette: &Palette<'_>) -> Markup {
-    let total: u64 = services.iter().map(|(_, share)| share.own_ns).sum();
-    let share_of = |own_ns: u64| own_ns as f64 / (total.max(1)) as f64;
+    let total: f64 = services.iter().map(|(_, share)| share.own_ns as f64).sum();
+    let share_of = |own_ns: u64| own_ns as f64 / total.max(1.0);
     html! {
         ul.service-shares aria-label="Services by their own time" {
             @for (service, share) in services.iter().take(MAX_SERVICES) {

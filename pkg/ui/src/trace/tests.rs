@@ -130,3 +130,14 @@ fn spans_without_their_parent_are_explained() {
     );
     assert!(page.contains("<h1>"), "{page}");
 }
+
+#[test]
+fn spans_without_a_start_time_do_not_overflow_the_shares() {
+    // Such a span lasts from 1970 until now, and eleven of them exceed 64 bits.
+    let spans = (0..40).map(|at| {
+        let service = ["a", "b"][at % 2];
+        span(&at.to_string(), "", service, (0, 1_700_000_000_000))
+    });
+    let page = page(&Frame::default(), &trace(spans.collect()), None);
+    assert_eq!(page.matches(&percent(0.5)).count(), 2, "{page}");
+}
