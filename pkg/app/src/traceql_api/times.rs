@@ -25,8 +25,10 @@ pub(super) fn parse_time(text: &str) -> Option<u64> {
 
 /// Reads a date with time and offset, such as `2023-11-14T22:12:00Z`.
 fn parse_rfc3339(text: &str) -> Option<u64> {
+    // With at most 32 bits in each field, the seconds cannot overflow.
+    let number = |text: &str| text.parse::<i32>().ok().map(i64::from);
     let (date, time) = text.split_once(['T', 't'])?;
-    let mut date = date.splitn(3, '-').map(|part| part.parse::<i64>().ok());
+    let mut date = date.splitn(3, '-').map(number);
     let (year, month, day) = (date.next()??, date.next()??, date.next()??);
     let offset_at = time.find(['Z', 'z', '+', '-'])?;
     let (time, offset) = time.split_at_checked(offset_at)?;
@@ -34,7 +36,7 @@ fn parse_rfc3339(text: &str) -> Option<u64> {
         "Z" | "z" => 0,
         _ => {
             let (hours, minutes) = offset.get(1..)?.split_once(':')?;
-            let seconds = hours.parse::<i64>().ok()? * 3_600 + minutes.parse::<i64>().ok()? * 60;
+            let seconds = number(hours)? * 3_600 + number(minutes)? * 60;
             if offset.starts_with('-') {
                 -seconds
             } else {
@@ -43,13 +45,10 @@ fn parse_rfc3339(text: &str) -> Option<u64> {
         }
     };
     let mut time = time.splitn(3, ':');
-    let (hour, minute) = (
-        time.next()?.parse::<i64>().ok()?,
-        time.next()?.parse::<i64>().ok()?,
-    );
+    let (hour, minute) = (number(time.next()?)?, number(time.next()?)?);
     let seconds = time.next()?;
     let (second, fraction) = seconds.split_once('.').unwrap_or((seconds, ""));
-    let second = second.parse::<i64>().ok()?;
+    let second = number(second)?;
     let nanoseconds = format!("{fraction:0<9}").get(..9)?.parse::<u64>().ok()?;
     let is_valid = (1..=12).contains(&month)
         && (1..=31).contains(&day)
@@ -127,6 +126,8 @@ mod tests {
             ("2023-11-14", None),
             ("2023-13-14T22:13:20Z", None),
             ("2023-11-14T22:13Z", None),
+            ("999999999999999999-11-14T22:13:20Z", None),
+            ("2023-11-14T22:13:20+999999999999999999:00", None),
         ] {
             assert_eq!(parse_time(text), want, "{text}");
         }
