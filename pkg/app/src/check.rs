@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::time::Duration;
 
-use overrides::OverridesSources;
 use server::Authentication;
 use settings::{Content, Node, Problem, Problems};
 
@@ -154,13 +153,8 @@ fn runtime_file_problems(root: &Node, config: &AppConfig, is_expanded: bool) -> 
     if let Some(overrides) = root.get_path_mut(&["overrides"]) {
         overrides.remove("defaults");
     }
-    let inspected =
-        OverridesSources::from_config(&root, &config.overrides).and_then(|mut sources| {
-            let forwarders = config.distributor.forwarders.iter();
-            sources.set_forwarders(forwarders.map(|forwarder| forwarder.name.clone()));
-            sources.expand_env(is_expanded);
-            sources.inspect()
-        });
+    let sources = config.overrides_sources(&root, is_expanded);
+    let inspected = sources.and_then(|sources| sources.inspect());
     inspected.map_or_else(|problems| problems, |inspected| inspected.entry_problems)
 }
 

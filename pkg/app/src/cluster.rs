@@ -14,11 +14,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use distributor::{DistributorMetrics, GeneratorClientMetrics, GeneratorClients, Limits};
+use distributor::{DistributorMetrics, GeneratorClients, Limits};
 use generator::Homes;
-use lifecycle::Shutdown;
 use model::{Clock, ClusterSeed};
-use ring::{Identity, MemberState, Node, Ring, RingMetrics, Role};
+use ring::{Identity, MemberState, Node, Ring, Role};
 use settings::Problems;
 use telemetry::Expected as _;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -30,6 +29,7 @@ pub(crate) use self::home_calls::{EXCHANGE, HomeCalls};
 pub(crate) use self::node_client::{NodeResponse, ask_others, merge_responses};
 use self::node_reporter::NodeReporter;
 pub(crate) use self::scrape_proxy::{NODE_SCRAPE_PREFIX, ScrapeProxy};
+use crate::component_metrics::ComponentMetrics;
 use crate::config::{AppConfig, Target, host_name};
 use crate::error::StartError;
 use crate::memory_limit::MemoryThresholds;
@@ -87,12 +87,10 @@ impl Cluster {
         config: &AppConfig,
         internal: Option<SocketAddr>,
         clock: Clock,
-        metrics: RingMetrics,
-        of_clients: GeneratorClientMetrics,
+        metrics: &ComponentMetrics,
         background: &ShutdownGroup,
     ) -> Result<Self, StartError> {
-        let settings = config.memberlist.settings();
-        let mut settings = settings.map_err(|found| {
+        let mut settings = config.memberlist.settings().map_err(|found| {
             let mut problems = Problems::new();
             problems.add_further(found);
             StartError::Config(problems)
@@ -110,11 +108,7 @@ impl Cluster {
             .expected()
             .unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());
         // An invalid address was already rejected with the rest of the configuration.
-        let ip = ring_config
-            .address()
-            .ok()
-            .flatten()
-            .unwrap_or(internal.ip());
+        let ip = ring_config.address().unwrap_or_default();
         let port = match ring_config.instance_port {
             0 => internal.port(),
             port => port,
@@ -125,23 +119,14 @@ impl Cluster {
             incarnation: node.incarnation,
             role: role(config.target),
             zone: ring_config.instance_availability_zone.as_str().into(),
-            address: (ip, port).into(),
+            address: (ip.unwrap_or(internal.ip()), port).into(),
             token_seed: node.token_seed,
             version: version::VERSION.into(),
             cluster_seed: ring_config.cluster_seed_fingerprint(label),
         };
         let is_open = !settings.bind.ip().is_loopback();
-        let ring = Ring::start(
-            settings,
-            identity,
-            clock,
-            metrics,
-            &background.tasks,
-            // The ring has a shutdown of its own: the node leaves it after all other work is done,
-            // not when the stop begins.
-            Shutdown::new(),
-        )
-        .await?;
+        let of_ring = metrics.ring.clone();
+        let ring = Ring::start(settings, identity, clock, of_ring, &background.tasks).await?;
         if config.target.generates() {
             ring.set_step_time(crash_loop::record_start(&config.storage.path, now_ms));
         }
@@ -152,7 +137,7 @@ impl Cluster {
             &config.metrics_generator_client,
             &config.node_authentication,
             ring.view(),
-            of_clients,
+            metrics.generator_clients.clone(),
             &background.tasks,
             &background.shutdown,
         )

@@ -26,21 +26,9 @@ pub(crate) struct ComponentMetrics {
     pub(crate) overrides: OverridesMetrics,
     pub(crate) requests: RequestMetrics,
     pub(crate) ring: RingMetrics,
-    pub(crate) distributor_role: DistributorRoleMetrics,
-    pub(crate) generator_role: GeneratorRoleMetrics,
-}
-
-/// Metrics of the distributor role.
-#[derive(Debug)]
-pub(crate) struct DistributorRoleMetrics {
     pub(crate) distributor: DistributorMetrics,
     pub(crate) forwarders: ForwarderMetrics,
-    pub(crate) generators: GeneratorClientMetrics,
-}
-
-/// Metrics of the generator role.
-#[derive(Debug)]
-pub(crate) struct GeneratorRoleMetrics {
+    pub(crate) generator_clients: GeneratorClientMetrics,
     pub(crate) generator: GeneratorMetrics,
     pub(crate) homes: HomeMetrics,
     pub(crate) node_pushes: NodePushMetrics,
@@ -61,18 +49,14 @@ impl ComponentMetrics {
             overrides: OverridesMetrics::register(registry),
             requests: RequestMetrics::register(registry),
             ring: RingMetrics::register(registry),
-            distributor_role: DistributorRoleMetrics {
-                distributor: DistributorMetrics::register(registry),
-                forwarders: ForwarderMetrics::register(registry),
-                generators: GeneratorClientMetrics::register(registry),
-            },
-            generator_role: GeneratorRoleMetrics {
-                generator: GeneratorMetrics::register(registry),
-                homes: HomeMetrics::register(registry),
-                node_pushes: NodePushMetrics::register(registry),
-                remote_write: RemoteWriteMetrics::register(registry),
-                span_store: SpanStoreMetrics::register(registry),
-            },
+            distributor: DistributorMetrics::register(registry),
+            forwarders: ForwarderMetrics::register(registry),
+            generator_clients: GeneratorClientMetrics::register(registry),
+            generator: GeneratorMetrics::register(registry),
+            homes: HomeMetrics::register(registry),
+            node_pushes: NodePushMetrics::register(registry),
+            remote_write: RemoteWriteMetrics::register(registry),
+            span_store: SpanStoreMetrics::register(registry),
         }
     }
 }

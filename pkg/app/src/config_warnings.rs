@@ -84,12 +84,9 @@ pub(crate) fn setting_warnings(config: &AppConfig) -> Vec<ConfigWarning> {
 /// Returns warnings about the security of gossip, if the process joins a cluster.
 pub(crate) fn gossip_warnings(config: &AppConfig) -> Vec<ConfigWarning> {
     // Invalid settings are rejected elsewhere.
-    let Ok(gossip) = config.memberlist.settings() else {
+    let (Ok(gossip), true) = (config.memberlist.settings(), config.is_clustered()) else {
         return Vec::new();
     };
-    if !config.is_clustered() {
-        return Vec::new();
-    }
     let open = gossip.missing_protection(gossip.bind.ip()).into_iter();
     let mut warnings: Vec<_> = open
         .map(|(setting, message)| ConfigWarning::new(setting, message))
@@ -153,11 +150,21 @@ pub(crate) fn listener_warning(
     address: SocketAddr,
     options: &ServeOptions,
 ) -> Option<&'static str> {
-    if !config.authentication.is_on() {
-        return open_access_warning(address, options, config.multitenancy_enabled);
+    let (tls, has_tenants) = (options.tls.as_ref(), config.multitenancy_enabled);
+    if address.ip().is_loopback() {
+        None
+    } else if config.authentication.is_on() {
+        (tls.is_none() && config.authentication.has_secrets_in_transit())
+            .then_some("credentials are sent to this address without encryption: set up TLS")
+    } else if tls.is_some_and(server::Tls::asks_for_client_certificates) {
+        has_tenants.then_some(
+            "everyone with a certificate for this address may act as any tenant: set up \
+             authentication, unless only a proxy that authenticates clients and sets X-Scope-OrgID \
+             has one",
+        )
+    } else {
+        Some(unauthenticated_warning(has_tenants))
     }
-    sends_plain_credentials(config, address, options)
-        .then_some("credentials are sent to this address without encryption: set up TLS")
 }
 
 /// Returns the warning for a UDP address, if there is one.
@@ -187,37 +194,6 @@ fn has_separate_stores(config: &AppConfig) -> bool {
     let is_in_data =
         own.client.backend == Backend::Local && own.client.local.path.as_os_str().is_empty();
     own.enabled && is_in_data && config.is_clustered()
-}
-
-/// Returns what other hosts may do without authentication, if that needs a warning.
-fn open_access_warning(
-    address: SocketAddr,
-    options: &ServeOptions,
-    multitenancy_enabled: bool,
-) -> Option<&'static str> {
-    let tls = options.tls.as_ref();
-    let shows_certificates = tls.is_some_and(server::Tls::asks_for_client_certificates);
-    if address.ip().is_loopback() {
-        None
-    } else if !shows_certificates {
-        Some(unauthenticated_warning(multitenancy_enabled))
-    } else {
-        multitenancy_enabled.then_some(
-            "everyone with a certificate for this address may act as any tenant: set up \
-             authentication, unless only a proxy that authenticates clients and sets X-Scope-OrgID \
-             has one",
-        )
-    }
-}
-
-/// Returns whether credentials are sent without encryption.
-fn sends_plain_credentials(
-    config: &AppConfig,
-    address: SocketAddr,
-    options: &ServeOptions,
-) -> bool {
-    let is_plain = options.tls.is_none() && !address.ip().is_loopback();
-    is_plain && config.authentication.has_secrets_in_transit()
 }
 
 fn unauthenticated_warning(multitenancy_enabled: bool) -> &'static str {

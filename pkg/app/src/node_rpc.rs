@@ -10,6 +10,7 @@ use std::sync::Arc;
 use axum::Router;
 use bytes::Bytes;
 use http::request::Parts;
+use model::TenantId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use server::NodeAuthentication;
@@ -119,6 +120,11 @@ pub(crate) fn authenticate(
 /// `INVALID_ARGUMENT` with the JSON error.
 pub(crate) fn read<T: DeserializeOwned>(message: &[u8]) -> Result<T, Status> {
     serde_json::from_slice(message).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+/// Parses the tenant in a message.
+pub(crate) fn parse_tenant(text: &str) -> Result<TenantId, Status> {
+    TenantId::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 /// Serializes a message.

@@ -113,13 +113,6 @@ impl ListenerKind {
     }
 }
 
-impl Port {
-    /// Returns whether any listener on this port accepts spans.
-    pub(crate) fn accepts_spans(&self) -> bool {
-        self.kinds.iter().any(|kind| kind.accepts_spans())
-    }
-}
-
 impl OpenListener {
     pub(crate) fn scheme(&self) -> &'static str {
         if self.has_tls { "https" } else { "http" }
@@ -195,16 +188,11 @@ pub(crate) fn group_by_address(
 ///
 /// The first address that cannot be bound.
 pub(crate) fn bind_udp(wanted: Vec<UdpListenerConfig>) -> Result<Vec<UdpPort>, PortsError> {
-    wanted
-        .into_iter()
-        .map(|wanted| {
-            let datagrams = UdpListener::bind(wanted.address, wanted.setting, wanted.buffer_bytes)?;
-            Ok(UdpPort {
-                datagrams,
-                config: wanted,
-            })
-        })
-        .collect()
+    let bind = |config: UdpListenerConfig| {
+        let datagrams = UdpListener::bind(config.address, config.setting, config.buffer_bytes)?;
+        Ok(UdpPort { datagrams, config })
+    };
+    wanted.into_iter().map(bind).collect()
 }
 
 #[cfg(test)]

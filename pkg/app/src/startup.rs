@@ -76,12 +76,11 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
     let listeners = listener_plan::open_listeners(&config, &ports, &udp_ports);
 
     let clock = Clock::system();
-    let rejection_metrics = metrics.authentication.clone();
     let authentication = Authentication::start(
         &config.authentication,
         &config.node_authentication,
         clock.clone(),
-        metrics.authentication,
+        metrics.authentication.clone(),
         &background.tasks,
         &background.shutdown,
     )
@@ -109,21 +108,13 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         ),
         false => None,
     };
-    let client_metrics = metrics.distributor_role.generators.clone();
     let cluster = match config.is_clustered() {
         true => {
             let internal = listeners
                 .iter()
                 .find(|it| it.kind == ListenerKind::Internal);
-            let joined = Cluster::join(
-                &config,
-                internal.map(|it| it.address),
-                clock.clone(),
-                metrics.ring,
-                client_metrics,
-                &background,
-            );
-            Some(joined.await?)
+            let internal = internal.map(|it| it.address);
+            Some(Cluster::join(&config, internal, clock.clone(), &metrics, &background).await?)
         }
         false => None,
     };
@@ -131,6 +122,7 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
     let thresholds = MemoryThresholds::new(config.memory_limit);
     let common = Common {
         config: &config,
+        metrics: &metrics,
         tenancy,
         overrides: overrides.clone(),
         clock,
@@ -139,12 +131,9 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         background: background.clone(),
         budget: thresholds.budget(background.tasks.clone()),
     };
-    let intake_metrics = metrics.distributor_role.distributor.clone();
-    let push_metrics = metrics.generator_role.node_pushes.clone();
-    let local_generator = match config.target.generates() {
-        true => Some(start_generator(&common, metrics.generator_role)?),
-        false => None,
-    };
+    let intake_metrics = metrics.distributor.clone();
+    let local_generator = config.target.generates().then(|| start_generator(&common));
+    let local_generator = local_generator.transpose()?;
     let generator = local_generator.as_ref().map(|role| &role.generator);
     let cluster_generator = generator.zip(cluster.as_ref());
     let span_store = generator.and_then(Generator::span_store).cloned();
@@ -153,7 +142,7 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         span_store.clone(),
         overrides.clone(),
         common.clock.clone(),
-        metrics.block_storage,
+        metrics.block_storage.clone(),
     )
     .map_err(StartError::BlockStorage)?;
     let clock_monitor = ClockMonitor {
@@ -163,16 +152,16 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
             .as_ref()
             .map(|part| part.remote_write.clone()),
         overrides: overrides.clone(),
-        metrics: metrics.clock,
+        metrics: metrics.clock.clone(),
     };
     clock_monitor.start(&background);
-    let node_pushes = cluster_generator
-        .map(|(generator, cluster)| node_pushes(&common, cluster, generator, push_metrics));
+    let node_pushes =
+        cluster_generator.map(|(generator, cluster)| node_pushes(&common, cluster, generator));
     memory_limit::watch(
         thresholds,
         common.budget.clone(),
         generator.cloned(),
-        metrics.memory,
+        metrics.memory.clone(),
         &background,
     );
     let usage = UsageTracker::new(
@@ -185,8 +174,7 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         common.budget.clone(),
         &config.distributor,
     );
-    let (own, of_role) = (node_pushes.as_ref(), metrics.distributor_role);
-    let distributor = start_distributor(&common, generator, own, rates.clone(), of_role)?;
+    let distributor = start_distributor(&common, generator, node_pushes.as_ref(), rates.clone())?;
     let distributor = distributor.map(|distributor| distributor.with_usage(usage.clone()));
     let dependencies = tenant_deletion::DeletionDependencies {
         operator_files: OperatorFiles {
@@ -198,19 +186,13 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         local_generator: local_generator.clone(),
         distributor: distributor.clone(),
         tenancy,
-        rejection_metrics,
+        rejection_metrics: metrics.authentication.clone(),
         cluster: cluster.clone(),
         has_node_authentication: NodeAuthentication::new(&config.node_authentication).is_on(),
     };
     let tenant_deletion = new_tenant_deletion(&common, dependencies);
 
     config_warnings::log(&config, &ignored, &overrides, &ports, &udp_ports);
-    let limits = StopLimits {
-        delay: config.shutdown_delay,
-        drain: drain_timeout,
-        flush: config.metrics_generator.storage.remote_write_flush_deadline,
-        whole: config.shutdown_deadline,
-    };
     let health = Health::new(intake.shutdown.clone());
     let readiness = Readiness::new(health.clone());
     let shown = ShownConfig::new(&config).map_err(StartError::Config)?;
@@ -240,7 +222,6 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         clock: common.clock.clone(),
     });
     let scrape_proxy = cluster.clone().map(|cluster| {
-        let generator = local_generator.as_ref().map(|part| &part.generator);
         ScrapeProxy::new(cluster, generator, overrides.clone(), tenancy, &pages.tasks)
     });
     let routes = Routes {
@@ -248,7 +229,7 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         queries,
         listeners: Arc::clone(&listeners),
         budget: common.budget.clone(),
-        requests: metrics.requests,
+        requests: metrics.requests.clone(),
         config: &config,
         tenancy,
         authentication,
@@ -280,11 +261,8 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
     };
     for port in ports {
         let router = routes.for_port(&port);
-        let part = if port.accepts_spans() {
-            &intake
-        } else {
-            &pages
-        };
+        let accepts_spans = port.kinds.iter().any(|kind| kind.accepts_spans());
+        let part = if accepts_spans { &intake } else { &pages };
         port.listener
             .serve(router, port.options, part.shutdown.clone(), &part.tasks);
     }
@@ -325,7 +303,12 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         pages,
         forwarding,
         background,
-        limits,
+        limits: StopLimits {
+            delay: config.shutdown_delay,
+            drain: drain_timeout,
+            flush: config.metrics_generator.storage.remote_write_flush_deadline,
+            whole: config.shutdown_deadline,
+        },
         storage: config.storage.path,
         data_dirs,
     })

@@ -2,7 +2,6 @@
 //! alerts.
 
 use overrides::{Overrides, TenantConfig};
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -40,22 +39,8 @@ const CALCULATED: [(&str, &str); 4] = [
 /// Ring states as Tempo names them.
 const STATES: [&str; 5] = ["ACTIVE", "JOINING", "LEAVING", "PENDING", "Unhealthy"];
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct TenantLimitLabels {
-    limit_name: &'static str,
-    user: String,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct DefaultLimitLabels {
-    limit_name: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct RingLabels {
-    name: &'static str,
-    state: &'static str,
-}
+/// Gauges by the names and values of their labels.
+type Gauges<const N: usize> = Family<[(&'static str, String); N], Gauge>;
 
 /// A member of the ring.
 #[derive(Clone, Copy, Debug)]
@@ -125,32 +110,26 @@ pub(crate) fn describe() -> Vec<MetricDescription> {
 /// Calculates the current limits and ring members.
 fn calculated(overrides: &Overrides, members: &[RingMember]) -> Registry {
     let mut registry = Registry::default();
-    let (of_tenants, defaults) = (
-        Family::<TenantLimitLabels, Gauge>::default(),
-        Family::<DefaultLimitLabels, Gauge>::default(),
-    );
-    let [
-        (name, help),
-        (name_of_defaults, help_of_defaults),
-        (name_of_members, help_of_members),
-        (name_of_nodes, help_of_nodes),
-    ] = CALCULATED;
-    registry.register(name, help, of_tenants.clone());
-    registry.register(name_of_defaults, help_of_defaults, defaults.clone());
-    for (limit_name, value) in limits(&overrides.defaults()) {
-        defaults
-            .get_or_create(&DefaultLimitLabels { limit_name })
-            .set(value);
-    }
+    let [of_tenants, of_defaults, of_members, of_nodes] = CALCULATED;
+    let by_tenant = Gauges::default();
+    registry.register(of_tenants.0, of_tenants.1, by_tenant.clone());
     for tenant in overrides.tenants() {
-        for (limit_name, value) in limits(&overrides.for_tenant(&tenant)) {
-            let user = tenant.to_string();
-            let labels = TenantLimitLabels { limit_name, user };
-            of_tenants.get_or_create(&labels).set(value);
+        for (name, value) in limits(&overrides.for_tenant(&tenant)) {
+            let labels = [
+                ("limit_name", name.to_owned()),
+                ("user", tenant.to_string()),
+            ];
+            by_tenant.get_or_create(&labels).set(value);
         }
     }
-    let by_state = Family::<RingLabels, Gauge>::default();
-    registry.register(name_of_members, help_of_members, by_state.clone());
+    let defaults = Gauges::default();
+    registry.register(of_defaults.0, of_defaults.1, defaults.clone());
+    for (name, value) in limits(&overrides.defaults()) {
+        let labels = [("limit_name", name.to_owned())];
+        defaults.get_or_create(&labels).set(value);
+    }
+    let by_state = Gauges::default();
+    registry.register(of_members.0, of_members.1, by_state.clone());
     for name in ["distributor", "metrics-generator"] {
         let is_in = |role: Role| match name {
             "distributor" => role.distributes(),
@@ -159,7 +138,7 @@ fn calculated(overrides: &Overrides, members: &[RingMember]) -> Registry {
         for state in STATES {
             let is_it = |member: &&RingMember| is_in(member.role) && member.state == state;
             let count = members.iter().filter(is_it).count();
-            let labels = RingLabels { name, state };
+            let labels = [("name", name.to_owned()), ("state", state.to_owned())];
             by_state.get_or_create(&labels).set(count as i64);
         }
     }
@@ -167,7 +146,7 @@ fn calculated(overrides: &Overrides, members: &[RingMember]) -> Registry {
         let live = members.iter().filter(|member| member.state != "Unhealthy");
         let nodes = Gauge::<i64>::default();
         nodes.set(live.count() as i64);
-        registry.register(name_of_nodes, help_of_nodes, nodes);
+        registry.register(of_nodes.0, of_nodes.1, nodes);
     }
     registry
 }

@@ -19,8 +19,8 @@ mod trace_json;
 pub(crate) mod trace_routes;
 
 use axum::extract::FromRequestParts;
+use axum::http::HeaderMap;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use axum::{Json, Router};
@@ -49,64 +49,54 @@ pub(crate) struct TraceqlApi {
 struct ApiRequest {
     queries: SpanQueries,
     tenants: Vec<TenantId>,
+    headers: HeaderMap,
     parameters: Parameters,
 }
+
+/// The result of an HTTP handler.
+type HttpResult = Result<Response, QueryError>;
 
 impl TraceqlApi {
     /// Returns the routes below a prefix.
     pub(crate) fn routes(self, prefix: &str) -> Router {
-        let path = |path: &str| format!("{prefix}{path}");
+        use {metrics_routes as metrics, search_routes as search, trace_routes as trace};
         // As in Tempo, the method does not matter, but the body of a form is ignored.
-        Router::new()
-            .route(
-                &path("/api/metrics/query_range"),
-                any(metrics_routes::query_range),
-            )
-            .route(
-                &path("/api/metrics/query"),
-                any(metrics_routes::query_instant),
-            )
-            .route(&path("/api/metrics/summary"), any(metrics_routes::summary))
-            .route(&path("/api/search"), any(search_routes::search))
-            .route(&path("/api/search/tags"), any(search_routes::tag_names))
-            .route(
-                &path("/api/v2/search/tags"),
-                any(search_routes::scoped_tag_names),
-            )
-            .route(
-                &path("/api/search/tag/{name}/values"),
-                any(search_routes::tag_values),
-            )
-            .route(
-                &path("/api/v2/search/tag/{name}/values"),
-                any(search_routes::typed_tag_values),
-            )
-            .route(&path("/api/traces/{id}"), any(trace_routes::trace))
-            .route(
-                &path("/api/v2/traces/{id}"),
-                any(trace_routes::trace_with_status),
-            )
-            .route(&path("/api/echo"), get(async || "echo\n"))
-            .route(&path("/api/status/buildinfo"), get(build_information))
-            .with_state(self)
+        let routes = [
+            ("/api/metrics/query_range", any(metrics::query_range)),
+            ("/api/metrics/query", any(metrics::query_instant)),
+            ("/api/metrics/summary", any(metrics::summary)),
+            ("/api/search", any(search::search)),
+            ("/api/search/tags", any(search::tag_names)),
+            ("/api/v2/search/tags", any(search::scoped_tag_names)),
+            ("/api/search/tag/{name}/values", any(search::tag_values)),
+            (
+                "/api/v2/search/tag/{name}/values",
+                any(search::typed_tag_values),
+            ),
+            ("/api/traces/{id}", any(trace::trace)),
+            ("/api/v2/traces/{id}", any(trace::trace_with_status)),
+            ("/api/echo", get(async || "echo\n")),
+            ("/api/status/buildinfo", get(build_information)),
+        ];
+        let mut router = Router::new();
+        for (path, handler) in routes {
+            router = router.route(&format!("{prefix}{path}"), handler);
+        }
+        router.with_state(self)
     }
 
-    /// Returns the tenants of a request.
-    fn tenants(&self, uri: &Uri, headers: &HeaderMap) -> Result<Vec<TenantId>, QueryError> {
-        let tenants = self.tenancy.several(uri, headers)?;
+    /// Returns a request with its tenants, and without parameters.
+    fn request(&self, parts: &Parts) -> Result<ApiRequest, QueryError> {
+        let tenants = self.tenancy.several(&parts.uri, &parts.headers)?;
         if tenants.len() > 1 && !self.queries.limits().multi_tenant_queries_enabled {
             return Err(TenantError::Ambiguous.into());
         }
-        Ok(tenants)
-    }
-
-    fn request(&self, tenants: Vec<TenantId>, parameters: Parameters) -> ApiRequest {
-        let queries = self.queries.clone();
-        ApiRequest {
-            queries,
+        Ok(ApiRequest {
+            queries: self.queries.clone(),
             tenants,
-            parameters,
-        }
+            headers: parts.headers.clone(),
+            parameters: Parameters::default(),
+        })
     }
 }
 
@@ -116,23 +106,21 @@ impl ApiRequest {
     fn has_spans(&self) -> bool {
         self.tenants.iter().any(|it| self.queries.stores(it))
     }
+
+    /// Responds with JSON that is written on a thread for blocking tasks.
+    async fn json(&self, write: impl FnOnce() -> String + Send + 'static) -> HttpResult {
+        Ok(gzip::text_page(&self.headers, "application/json", write).await)
+    }
 }
 
 impl FromRequestParts<TraceqlApi> for ApiRequest {
     type Rejection = QueryError;
 
     async fn from_request_parts(parts: &mut Parts, api: &TraceqlApi) -> Result<Self, QueryError> {
-        let tenants = api.tenants(&parts.uri, &parts.headers)?;
-        Ok(api.request(tenants, Parameters::of(&parts.uri)?))
+        let mut request = api.request(parts)?;
+        request.parameters = Parameters::of(&parts.uri)?;
+        Ok(request)
     }
-}
-
-/// Responds with JSON that is written on a thread for blocking tasks.
-async fn json_response(
-    headers: &HeaderMap,
-    write: impl FnOnce() -> String + Send + 'static,
-) -> Response {
-    gzip::text_page(headers, "application/json", write).await
 }
 
 /// Writes a value as JSON. That fails only for maps with non-string keys, which no response has.

@@ -14,10 +14,11 @@ use serde_json::Value;
 use settings::{Problem, Problems};
 
 use crate::last_valid::LastValid;
-use crate::layer::Layer;
+use crate::layer::{self, Layer};
 use crate::layer_sources::OverridesSources;
-use crate::layer_stack::ExplainedSetting;
+use crate::layer_stack::{ExplainedSetting, sets};
 use crate::metrics::OverridesMetrics;
+use crate::overrides_document::to_public_json;
 use crate::snapshot::{Snapshot, unknown_forwarders};
 use crate::tenant_config::TenantConfig;
 
@@ -130,11 +131,10 @@ impl Overrides {
     ///
     /// If a value cannot be serialized.
     pub fn document_without_runtime_file(&self) -> Result<Value, Problems> {
-        self.0
-            .snapshot
-            .load()
-            .layers
-            .document_without_runtime_file()
+        let snapshot = self.0.snapshot.load();
+        let layers = [&snapshot.layers.process, &snapshot.layers.defaults];
+        let layers = layers.into_iter().flatten().map(AsRef::as_ref);
+        to_public_json(&layer::document(layers)?)
     }
 
     /// Returns each setting of a tenant with the layer that it comes from.
@@ -168,7 +168,8 @@ impl Overrides {
     /// Returns whether the tenant's entry in the runtime file sets a key.
     pub(crate) fn runtime_file_sets(&self, tenant: &TenantId, keys: &[&str]) -> bool {
         let snapshot = self.0.snapshot.load();
-        snapshot.layers.runtime_file_sets(tenant, keys)
+        let entry = snapshot.layers.by_tenant.get(tenant);
+        entry.is_some_and(|entry| sets(entry, keys))
     }
 }
 
@@ -196,7 +197,6 @@ struct Reloader {
 
 /// The result of the last read, so that the same content is not processed and the same problems are
 /// not logged again.
-#[derive(PartialEq)]
 enum LastRead {
     Valid(Option<String>),
     /// The problems that were logged.
@@ -315,17 +315,15 @@ impl Reloader {
             }
             Err(problems) => {
                 self.metrics.reload_failed();
-                let problems = LastRead::Invalid(problems.summary());
-                if problems != self.last_read {
-                    if let LastRead::Invalid(problems) = &problems {
-                        tracing::warn!(
-                            file = %path.display(),
-                            problems,
-                            version = self.version,
-                            "cannot use the overrides file; the last valid settings stay in force"
-                        );
-                    }
-                    self.last_read = problems;
+                let problems = problems.summary();
+                if !matches!(&self.last_read, LastRead::Invalid(logged) if *logged == problems) {
+                    tracing::warn!(
+                        file = %path.display(),
+                        problems,
+                        version = self.version,
+                        "cannot use the overrides file; the last valid settings stay in force"
+                    );
+                    self.last_read = LastRead::Invalid(problems);
                 }
             }
         }

@@ -55,8 +55,6 @@ pub(crate) struct Layer {
     author: Author,
     /// Warnings about values without effect, for the log.
     warnings: Vec<String>,
-    /// Path of the document, for warnings about ignored keys.
-    prefix: String,
 }
 
 /// Path of a tenant's processors.
@@ -107,7 +105,6 @@ impl Layer {
             Vec::new()
         });
         problems.or(Self {
-            prefix: path.to_owned(),
             node,
             author,
             warnings,
@@ -156,7 +153,6 @@ impl Layer {
         };
         let warnings = check(&node, "", &author, written)?;
         Ok(Self {
-            prefix: String::new(),
             node,
             author,
             warnings,
@@ -182,15 +178,6 @@ impl Layer {
     /// Returns the keys that are always ignored.
     pub(crate) fn ignored(&self) -> Vec<IgnoredKey> {
         IgnoredKey::find_in(&self.node)
-    }
-
-    /// Returns all warnings, for the log.
-    pub(crate) fn all_warnings(&self) -> impl Iterator<Item = String> {
-        let ignored = self
-            .ignored()
-            .into_iter()
-            .map(|key| key.warning(&self.prefix));
-        self.warnings.iter().cloned().chain(ignored)
     }
 
     /// Returns the document, with each key under its canonical name and path.
@@ -247,19 +234,23 @@ pub(crate) fn document<'a>(
             author = layer.author.clone();
         }
     }
-    let mut document = settings::decode::<OverridesDocument>(&merged)?.written_by(&author);
+    let mut document = settings::decode::<OverridesDocument>(&merged)?;
     let generator = &mut document.metrics_generator;
     generator.processors = generator.processors.union(inherited);
-    apply_preset(&mut document, &merged);
-    Ok(document)
+    Ok(complete(document, &merged, &author))
 }
 
-/// Gives the keys of span metrics that `node` does not set the values of the document's preset.
-fn apply_preset(document: &mut OverridesDocument, node: &Node) {
+/// Sets the author of a document's destinations, and gives the keys of span metrics that `node` does
+/// not set the values of its preset.
+fn complete(mut document: OverridesDocument, node: &Node, author: &Author) -> OverridesDocument {
+    for endpoint in &mut document.metrics_generator.remote_write {
+        endpoint.author = author.clone();
+    }
     if let Some(block) = node.get_path(SPAN_METRICS) {
         let span_metrics = &mut document.metrics_generator.processor.span_metrics;
         span_metrics.apply_preset(|key| block.get(key).is_some_and(|value| !value.is_null()));
     }
+    document
 }
 
 fn merge(base: &mut Node, over: &Node) {
@@ -301,9 +292,7 @@ fn check(
         problem.path = written(&problem.path);
         problem
     }));
-    let mut document = document.unwrap_or_default();
-    apply_preset(&mut document, node);
-    let config = TenantConfig::from(document.written_by(author));
+    let config = TenantConfig::from(complete(document.unwrap_or_default(), node, author));
     let full = |path: &str| match prefix {
         "" => written(path),
         prefix => format!("{prefix}.{path}"),

@@ -110,9 +110,11 @@ impl OverridesSources {
 
     /// Returns warnings about settings without effect, for the log.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        [&self.process, &self.defaults]
-            .into_iter()
-            .flat_map(|layer| layer.all_warnings())
+        let layers = [(&self.process, ""), (&self.defaults, "overrides.defaults")];
+        layers.into_iter().flat_map(|(layer, path)| {
+            let ignored = layer.ignored().into_iter().map(|key| key.warning(path));
+            layer.warnings().iter().cloned().chain(ignored)
+        })
     }
 
     /// Moves keys of Tempo's flat overrides format, in the `overrides` block or its `defaults`, to

@@ -37,14 +37,7 @@ pub enum LayerName {
 
 impl fmt::Display for LayerName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::BuiltIn => "built-in",
-            Self::Process => "metrics_generator",
-            Self::Defaults => "overrides.defaults",
-            Self::Everyone => "*",
-            Self::Tenant => "tenant",
-            Self::Api => "api",
-        })
+        self.serialize(f)
     }
 }
 
@@ -100,13 +93,6 @@ impl LayerStack {
         self.by_tenant.contains_key(tenant) || self.by_api.contains_key(tenant)
     }
 
-    /// Returns whether the tenant's entry in the runtime file sets a key.
-    pub(crate) fn runtime_file_sets(&self, tenant: &TenantId, keys: &[&str]) -> bool {
-        self.by_tenant
-            .get(tenant)
-            .is_some_and(|layer| matches!(key_state(layer.node(), keys), KeyState::Value(_)))
-    }
-
     /// Returns the settings of a tenant in the overrides layout, without secrets. `None` returns
     /// those of tenants without a layer of their own.
     pub(crate) fn document(&self, tenant: Option<&TenantId>) -> Result<Value, Problems> {
@@ -114,14 +100,6 @@ impl LayerStack {
             Some(tenant) => layer::document(self.for_tenant(tenant))?,
             None => layer::document(self.shared())?,
         })
-    }
-
-    /// Returns the defaults as they would be without the runtime file.
-    pub(crate) fn document_without_runtime_file(&self) -> Result<Value, Problems> {
-        let layers = [&self.process, &self.defaults];
-        to_public_json(&layer::document(
-            layers.into_iter().flatten().map(AsRef::as_ref),
-        )?)
     }
 
     /// Returns each setting of a tenant with its layer, in the order of the layout.
@@ -142,9 +120,7 @@ impl LayerStack {
 
     /// Returns the strongest layer that sets a key, and the location.
     fn deciding_layer(&self, tenant: &TenantId, keys: &[&str]) -> (LayerName, Option<String>) {
-        if let Some(layer) = self.by_api.get(tenant)
-            && let KeyState::Value(_) = key_state(layer.node(), keys)
-        {
+        if self.by_api.get(tenant).is_some_and(|it| sets(it, keys)) {
             return (LayerName::Api, None);
         }
         let layers = [
@@ -171,6 +147,11 @@ enum KeyState {
     Null(String),
     /// The key has a value, at this location.
     Value(String),
+}
+
+/// Returns whether a layer has a value for a key.
+pub(crate) fn sets(layer: &Layer, keys: &[&str]) -> bool {
+    matches!(key_state(layer.node(), keys), KeyState::Value(_))
 }
 
 fn key_state(document: &Node, keys: &[&str]) -> KeyState {

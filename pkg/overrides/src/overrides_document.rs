@@ -22,7 +22,7 @@ use crate::tenant_config::query_metrics::QueryMetricConfig;
 use crate::tenant_config::registry::{
     HistogramMode, LimiterType, RegistryConfig, SpanNameSanitization,
 };
-use crate::tenant_config::remote_write::{Author, EndpointConfig, RemoteWriteHeaders};
+use crate::tenant_config::remote_write::{EndpointConfig, RemoteWriteHeaders};
 use crate::tenant_config::service_graphs::ServiceGraphsConfig;
 use crate::tenant_config::span_metrics::SpanMetricsConfig;
 
@@ -223,16 +223,6 @@ impl Default for RegistryDocument {
     }
 }
 
-impl OverridesDocument {
-    /// Returns the document with `author` as the author of its destinations.
-    pub(crate) fn written_by(mut self, author: &Author) -> Self {
-        for endpoint in &mut self.metrics_generator.remote_write {
-            endpoint.author = author.clone();
-        }
-        self
-    }
-}
-
 impl From<OverridesDocument> for TenantConfig {
     fn from(document: OverridesDocument) -> Self {
         let generator = document.metrics_generator;
@@ -284,14 +274,14 @@ impl From<OverridesDocument> for TenantConfig {
 ///
 /// If a value cannot be serialized.
 pub(crate) fn to_public_json(document: &OverridesDocument) -> Result<Value, Problems> {
-    let mut to_public_json =
+    let mut json =
         serde_json::to_value(document).map_err(|error| Problem::new("", error.to_string()))?;
-    ignored_tempo_keys::remove(&mut to_public_json);
-    let registry = to_public_json.pointer_mut("/metrics_generator/registry");
+    ignored_tempo_keys::remove(&mut json);
+    let registry = json.pointer_mut("/metrics_generator/registry");
     if let Some(registry) = registry.and_then(Value::as_object_mut) {
         registry.shift_remove("collection_interval");
     }
-    Ok(to_public_json)
+    Ok(json)
 }
 
 #[cfg(test)]

@@ -195,10 +195,8 @@ impl UserOverrides {
     ///
     /// [`UserOverridesError::NotFound`] if there are none, or an error of the store.
     pub async fn stored(&self, tenant: &TenantId) -> Result<StoredOverrides, UserOverridesError> {
-        let stored = self
-            .fetch(tenant)
-            .await?
-            .ok_or(UserOverridesError::NotFound)?;
+        let stored = self.fetch(tenant).await?;
+        let stored = stored.ok_or(UserOverridesError::NotFound)?;
         Ok(StoredOverrides {
             document: read(&stored)?.ok_or(UserOverridesError::NotFound)?,
             version: stored.version,
@@ -306,7 +304,7 @@ impl UserOverrides {
             }
             let changes = UserDocument::changes(old.as_ref(), new.as_ref());
             if self.0.rejects_conflicts && !with_conflicts {
-                self.check_conflicts(tenant, &changes, new.as_ref())?;
+                self.check_conflicts(tenant, &changes)?;
             }
             let bytes = UserDocument::to_stored(new.as_ref(), rand::random());
             let version = Version::of(&bytes);
@@ -366,12 +364,10 @@ impl UserOverrides {
         })
     }
 
-    async fn fetch(&self, tenant: &TenantId) -> Result<Option<Stored>, UserOverridesError> {
+    async fn fetch(&self, tenant: &TenantId) -> Result<Option<Stored>, StoreError> {
         self.0.metrics.fetches.inc();
-        self.0.store.get(tenant).await.map_err(|error| {
-            self.0.metrics.fetch_failures.inc();
-            UserOverridesError::Unavailable(error)
-        })
+        let fetched = self.0.store.get(tenant).await;
+        fetched.inspect_err(|_| _ = self.0.metrics.fetch_failures.inc())
     }
 
     /// Rejects the first change of a tenant if too many tenants have settings already. Concurrent
@@ -397,20 +393,15 @@ impl UserOverrides {
         &self,
         tenant: &TenantId,
         changes: &[ChangedSetting],
-        new: Option<&UserDocument>,
     ) -> Result<(), UserOverridesError> {
-        let Some(new) = new else { return Ok(()) };
-        let mut conflicting = Vec::new();
-        for keys in new.paths() {
-            let path = keys.join(".");
-            let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-            if changes.iter().any(|change| change.path == path)
-                && path != "metrics_generator.processors"
+        let conflicts = |change: &&ChangedSetting| {
+            let keys: Vec<&str> = change.keys.iter().map(String::as_str).collect();
+            change.after.is_some()
+                && change.path != "metrics_generator.processors"
                 && self.0.overrides.runtime_file_sets(tenant, &keys)
-            {
-                conflicting.push(path);
-            }
-        }
+        };
+        let conflicting = changes.iter().filter(conflicts);
+        let conflicting: Vec<_> = conflicting.map(|change| change.path.clone()).collect();
         match conflicting.is_empty() {
             true => Ok(()),
             false => Err(UserOverridesError::Conflicting(conflicting)),

@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use regex::Regex;
 use settings::{Problem, duration};
 
 use crate::tenant_config::TenantConfig;
@@ -13,7 +12,7 @@ use crate::tenant_config::metric_names::metric_name_problem;
 use crate::tenant_config::processors::Processor;
 use crate::tenant_config::query_metrics::{MAX_QUERY_METRICS, QueryMetricConfig};
 use crate::tenant_config::registry::RegistryConfig;
-use crate::tenant_config::remote_write::relabel::is_label_name;
+use crate::tenant_config::remote_write::relabel::{compile_regex, is_label_name};
 use crate::tenant_config::remote_write::{headers, validate_list};
 use crate::tenant_config::span_metrics::{
     DimensionMapping, FilterPolicy, MatchType, PolicyAttribute, PolicyMatch, SpanMetricsConfig,
@@ -68,16 +67,8 @@ pub(crate) fn validate_tenant(config: &TenantConfig) -> Vec<Problem> {
     }
 
     let path = "metrics_generator.processor.host_info";
-    if config.host_info.host_identifiers.is_empty() {
-        problems.add(
-            format!("{path}.host_identifiers"),
-            "needs at least one attribute",
-        );
-    }
-    problems.names(
-        &format!("{path}.host_identifiers"),
-        &config.host_info.host_identifiers,
-    );
+    let identifiers = &config.host_info.host_identifiers;
+    problems.attributes(&format!("{path}.host_identifiers"), identifiers);
     if config.host_info.metric_name.is_empty() {
         problems.add(format!("{path}.metric_name"), "may not be empty");
     }
@@ -120,6 +111,31 @@ pub(crate) fn staleness_warning(config: &TenantConfig) -> Option<String> {
             duration::format(registry.collection_interval)
         )
     })
+}
+
+/// Returns the first problem of a histogram's bounds, with the item that has it, such as `[2]`.
+fn buckets_problem(buckets: &[f64]) -> Option<(String, String)> {
+    let count = buckets.len();
+    if count == 0 {
+        return Some((String::new(), "needs at least one bound".to_owned()));
+    }
+    if count > MAX_BUCKETS {
+        let message = format!("has {count} bounds; at most {MAX_BUCKETS} are accepted");
+        return Some((String::new(), message));
+    }
+    let mut below = f64::NEG_INFINITY;
+    for (index, &bound) in buckets.iter().enumerate() {
+        let message = if !bound.is_finite() {
+            "must be a finite number; the bucket +Inf is always there".to_owned()
+        } else if bound <= below {
+            format!("{bound} is not above the bound before it ({below})")
+        } else {
+            below = bound;
+            continue;
+        };
+        return Some((format!("[{index}]"), message));
+    }
+    None
 }
 
 struct Found(Vec<Problem>);
@@ -274,6 +290,14 @@ impl Found {
         }
     }
 
+    /// Checks a list of attributes that may not be empty.
+    fn attributes(&mut self, path: &str, names: &[String]) {
+        if names.is_empty() {
+            self.add(path, "needs at least one attribute");
+        }
+        self.names(path, names);
+    }
+
     fn names(&mut self, path: &str, names: &[String]) {
         for (index, name) in names.iter().enumerate() {
             if name.is_empty() {
@@ -283,40 +307,8 @@ impl Found {
     }
 
     fn buckets(&mut self, path: &str, buckets: &[f64]) {
-        let path = format!("{path}.histogram_buckets");
-        if buckets.is_empty() {
-            self.add(path, "needs at least one bound");
-            return;
-        }
-        if buckets.len() > MAX_BUCKETS {
-            self.add(
-                path,
-                format!(
-                    "has {} bounds; at most {MAX_BUCKETS} are accepted",
-                    buckets.len()
-                ),
-            );
-            return;
-        }
-        let mut below = None;
-        for (index, bound) in buckets.iter().enumerate() {
-            if !bound.is_finite() {
-                self.add(
-                    format!("{path}[{index}]"),
-                    "must be a finite number; the bucket +Inf is always there",
-                );
-                return;
-            }
-            if let Some(below) = below
-                && *bound <= below
-            {
-                self.add(
-                    format!("{path}[{index}]"),
-                    format!("{bound} is not above the bound before it ({below})"),
-                );
-                return;
-            }
-            below = Some(*bound);
+        if let Some((item, message)) = buckets_problem(buckets) {
+            self.add(format!("{path}.histogram_buckets{item}"), message);
         }
     }
 
@@ -326,13 +318,7 @@ impl Found {
             if mapping.name.is_empty() {
                 self.add(format!("{path}.name"), "may not be empty");
             }
-            if mapping.source_labels.is_empty() {
-                self.add(
-                    format!("{path}.source_labels"),
-                    "needs at least one attribute",
-                );
-            }
-            self.names(&format!("{path}.source_labels"), &mapping.source_labels);
+            self.attributes(&format!("{path}.source_labels"), &mapping.source_labels);
             if mapping.first_present && !mapping.join.is_empty() {
                 self.add(
                     format!("{path}.join"),
@@ -373,17 +359,10 @@ impl Found {
                 );
             }
             if spans.match_type == MatchType::Regex
-                && let Err(error) = Regex::new(&value.to_string())
+                && let Err(reason) = compile_regex(&value.to_string())
             {
-                let error = error.to_string();
-                let reason = error.lines().last().unwrap_or_default().trim();
-                self.add(
-                    format!("{path}.value"),
-                    format!(
-                        "is not a regular expression: {}",
-                        reason.trim_start_matches("error: ")
-                    ),
-                );
+                let message = format!("is not a regular expression: {reason}");
+                self.add(format!("{path}.value"), message);
             }
         }
     }

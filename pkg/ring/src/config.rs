@@ -304,12 +304,8 @@ impl GossipSettings {
 impl RingConfig {
     /// Checks the values, and returns all problems with full paths.
     pub fn validate(&self) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        if let Err(message) = self.address() {
-            let path = "metrics_generator.ring.instance_addr";
-            problems.push(Problem::new(path, message));
-        }
-        problems
+        let problem = |message| Problem::new("metrics_generator.ring.instance_addr", message);
+        Vec::from_iter(self.address().err().map(problem))
     }
 
     /// Returns the paths of configured settings without effect, for a warning.

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use chitchat::{
     Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, spawn_chitchat,
 };
-use model::Clock;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -70,34 +69,19 @@ pub(crate) struct Gossip {
     pub(crate) socket: Arc<dyn DatagramSocket>,
     pub(crate) settings: GossipSettings,
     pub(crate) shared: Arc<Shared>,
-    pub(crate) clock: Clock,
     /// The addresses of the seed nodes, from [`resolve_seeds`].
     pub(crate) seeds: watch::Receiver<ResolvedSeeds>,
-}
-
-/// Why chitchat has ended.
-enum Exit {
-    /// This node has left the cluster.
-    Left,
-    Failed(anyhow::Error),
 }
 
 impl Gossip {
     /// Gossips until this node leaves.
     pub(crate) async fn run(mut self) {
         let mut incarnation = self.shared.identity.incarnation;
-        loop {
-            match self.run_chitchat(incarnation).await {
-                Exit::Left => break,
-                Exit::Failed(error) => {
-                    tracing::error!(
-                        error = format!("{error:#}"),
-                        "gossip has failed, starting it again"
-                    );
-                }
-            }
+        while let Err(error) = self.run_chitchat(incarnation).await {
+            let error = format!("{error:#}");
+            tracing::error!(error, "gossip has failed, starting it again");
             // chitchat needs a new incarnation, because the state of this one may have been lost.
-            let now = self.clock.unix_millis().unsigned_abs();
+            let now = self.shared.clock.unix_millis().unsigned_abs();
             incarnation = now.max(incarnation.saturating_add(1));
             tokio::select! {
                 () = sleep(RESTART_PAUSE) => {}
@@ -108,7 +92,7 @@ impl Gossip {
     }
 
     /// Gossips until this node leaves or chitchat fails.
-    async fn run_chitchat(&mut self, incarnation: u64) -> Exit {
+    async fn run_chitchat(&mut self, incarnation: u64) -> anyhow::Result<()> {
         let own = IncarnationId {
             node: self.shared.identity.id.clone(),
             incarnation,
@@ -118,21 +102,22 @@ impl Gossip {
             socket: self.socket.clone(),
             keys: GossipKeys::new(&self.settings.cluster_label, &self.settings.keys),
             session: rand::random(),
-            clock: self.clock.clone(),
             shared: self.shared.clone(),
         };
         let state = self.shared.advertised_state(incarnation, time::now());
         let keys = state.to_keys().into_iter();
         let keys = keys.map(|(key, value)| (key.to_owned(), value)).collect();
         let config = self.chitchat_config(&own);
-        match spawn_chitchat(config, keys, &transport).await {
-            Ok(handle) => self.exchange_state(handle, &own).await,
-            Err(error) => Exit::Failed(error),
-        }
+        let handle = spawn_chitchat(config, keys, &transport).await?;
+        self.exchange_state(handle, &own).await
     }
 
     /// Publishes the state of this node, and processes that of the others.
-    async fn exchange_state(&mut self, handle: ChitchatHandle, own: &IncarnationId) -> Exit {
+    async fn exchange_state(
+        &mut self,
+        handle: ChitchatHandle,
+        own: &IncarnationId,
+    ) -> anyhow::Result<()> {
         let mut detector = FailureDetector::new(self.settings.interval * DEAD_AFTER_ROUNDS);
         let mut updates = interval(UPDATE_INTERVAL.min(self.settings.interval / 2));
         updates.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -149,10 +134,7 @@ impl Gossip {
                     last_contact = None;
                     self.contact_seeds(&handle, own, &mut last_contact);
                 }
-                result = &mut terminated => {
-                    let error = result.err();
-                    return Exit::Failed(error.unwrap_or_else(|| anyhow::anyhow!("it ended")));
-                }
+                result = &mut terminated => return result.and(Err(anyhow::anyhow!("it ended"))),
                 () = leaving.requested() => break,
             }
             handle
@@ -172,7 +154,7 @@ impl Gossip {
         if let Err(error) = handle.shutdown().await {
             tracing::warn!(error = format!("{error:#}"), "gossip did not end cleanly");
         }
-        Exit::Left
+        Ok(())
     }
 
     /// Publishes the state of this node, and updates the member list from the state of all nodes.
@@ -269,9 +251,8 @@ impl Gossip {
 
 /// Publishes the state of this node.
 fn publish(chitchat: &mut Chitchat, state: &AdvertisedState) {
-    let own = chitchat.self_node_state();
     for (key, value) in state.to_keys() {
-        set(own, key, &value);
+        set(chitchat.self_node_state(), key, &value);
     }
 }
 

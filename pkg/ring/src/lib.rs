@@ -40,7 +40,7 @@ pub use node_report::{Assignment, Assignments, HomeChoice, NodeReport, TenantRep
 pub use peers::Isolation;
 pub use placement::{MemberIndex, Placement};
 pub use placement_hash::placement_hash;
-pub use protocol_versions::{InvalidProtocolVersions, ProtocolVersions};
+pub use protocol_versions::ProtocolVersions;
 pub use ring::{ForgetError, Identity, Ring, StartRingError};
 pub use ring_view::{RingView, shares};
 pub use shuffle_shard::{Shard, ShardSettings};

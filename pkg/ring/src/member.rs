@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
+/// The name of the state of dead members, whatever state they advertised.
+pub(crate) const DEAD: &str = "dead";
+
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
@@ -78,6 +81,14 @@ pub enum MemberState {
 }
 
 impl Member {
+    /// Returns the name of its state in metrics and on pages.
+    pub fn state_name(&self) -> &'static str {
+        match self.is_alive {
+            true => self.state.into(),
+            false => DEAD,
+        }
+    }
+
     /// Whether it owns tokens and gets spans: it is an active generator, and alive.
     pub fn owns_tokens(&self) -> bool {
         self.role.generates() && self.state == MemberState::Active && self.is_alive

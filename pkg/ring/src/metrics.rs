@@ -1,6 +1,5 @@
 //! Metrics of the ring, all named `ring_*`.
 
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -9,49 +8,28 @@ use telemetry::{MetricsRegistry, gauge_value};
 
 use crate::gossip::MemberStatus;
 use crate::gossip::frame::FrameError;
-use crate::member::{Member, MemberState, Role};
-
-/// The value of the label `state` for dead members, whatever state they advertised.
-const DEAD: &str = "dead";
+use crate::member::{DEAD, MemberState, Role};
 
 /// Metrics of the ring.
 ///
 /// Cloning is cheap and shares the underlying counters.
 #[derive(Clone, Debug, Default)]
 pub struct RingMetrics {
-    members: Family<ByStateAndRole, Gauge>,
+    members: Family<Labels<2>, Gauge>,
     pub(crate) changes: Counter,
-    own_state: Family<ByState, Gauge>,
+    own_state: Family<Labels<1>, Gauge>,
     own_tokens: Gauge,
     desired_generators: Gauge,
     duplicate: Gauge,
     other_settings: Gauge,
     protocol: Gauge,
-    gossip_datagrams: Family<ByDirection, Counter>,
-    gossip_bytes: Family<ByDirection, Counter>,
-    gossip_refused: Family<ByReason, Counter>,
+    gossip_datagrams: Family<Labels<1>, Counter>,
+    gossip_bytes: Family<Labels<1>, Counter>,
+    gossip_refused: Family<Labels<1>, Counter>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByStateAndRole {
-    state: &'static str,
-    role: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByState {
-    state: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByDirection {
-    direction: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ByReason {
-    reason: &'static str,
-}
+/// Names and values of labels.
+type Labels<const N: usize> = [(&'static str, &'static str); N];
 
 impl RingMetrics {
     /// Creates the metrics and registers each under its full name.
@@ -112,24 +90,20 @@ impl RingMetrics {
     }
 
     fn gossip(&self, direction: &'static str, bytes: usize) {
-        let labels = ByDirection { direction };
+        let labels = [("direction", direction)];
         self.gossip_datagrams.get_or_create(&labels).inc();
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         self.gossip_bytes.get_or_create(&labels).inc_by(bytes);
     }
 
     pub(crate) fn rejected(&self, reason: FrameError, datagrams: u64) {
-        let labels = ByReason {
-            reason: reason.into(),
-        };
+        let labels = [("reason", reason.into())];
         self.gossip_refused.get_or_create(&labels).inc_by(datagrams);
     }
 
     pub(crate) fn own(&self, state: MemberState, tokens: u16, has_duplicate: bool) {
         for other in MemberState::VARIANTS {
-            let labels = ByState {
-                state: (*other).into(),
-            };
+            let labels = [("state", other.into())];
             let value = i64::from(*other == state);
             self.own_state.get_or_create(&labels).set(value);
         }
@@ -147,31 +121,18 @@ impl RingMetrics {
 
     pub(crate) fn members(&self, members: &[MemberStatus], desired_generators: u64) {
         let count = |state: &'static str, role: Role| {
-            let is_it = |member: &Member| member.role == role && state_of(member) == state;
-            members
-                .iter()
-                .filter(|status| is_it(&status.member))
-                .count()
+            let of_role = members.iter().filter(|it| it.member.role == role);
+            of_role.filter(|it| it.member.state_name() == state).count()
         };
         let states = MemberState::VARIANTS.iter().map(|state| (*state).into());
         for state in states.chain([DEAD]) {
             for role in Role::VARIANTS {
-                let labels = ByStateAndRole {
-                    state,
-                    role: (*role).into(),
-                };
+                let labels = [("state", state), ("role", role.into())];
                 let count = gauge_value(count(state, *role));
                 self.members.get_or_create(&labels).set(count);
             }
         }
         self.desired_generators.set(gauge_value(desired_generators));
-    }
-}
-
-fn state_of(member: &Member) -> &'static str {
-    match member.is_alive {
-        true => member.state.into(),
-        false => DEAD,
     }
 }
 

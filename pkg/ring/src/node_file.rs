@@ -193,14 +193,11 @@ impl Node {
 /// Reads the file; `None` if there is none.
 fn read(path: &Path) -> Result<Option<Content>, NodeFileError> {
     let owned = || path.to_owned();
-    let bytes = match fs::read(path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => {
-            let path = owned();
-            return Err(NodeFileError::Io { path, source });
-        }
-    };
+    let read = if_found(fs::read(path)).map_err(|source| NodeFileError::Io {
+        path: owned(),
+        source,
+    });
+    let Some(bytes) = read? else { return Ok(None) };
     let malformed = |source| NodeFileError::Malformed {
         path: owned(),
         source,

@@ -4,7 +4,6 @@
 //! release also supports the previous version, and uses the new one when all nodes do.
 
 use std::fmt;
-use std::str::FromStr;
 
 /// The range of protocol versions that a node supports. The protocol comprises pushes, the transfer
 /// of edges and samples, and the meaning of gossiped values.
@@ -16,11 +15,6 @@ pub struct ProtocolVersions {
     latest: u16,
 }
 
-/// A text is not a range of protocol versions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it is not a range of protocol versions such as 1-2")]
-pub struct InvalidProtocolVersions;
-
 impl ProtocolVersions {
     /// The versions that this release supports.
     pub const OURS: Self = Self {
@@ -31,6 +25,17 @@ impl ProtocolVersions {
     /// Creates a range; `None` if `oldest` is later than `latest`.
     pub fn new(oldest: u16, latest: u16) -> Option<Self> {
         (oldest <= latest).then_some(Self { oldest, latest })
+    }
+
+    /// Parses the text form.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (oldest, latest) = text.split_once('-')?;
+        Self::new(oldest.parse().ok()?, latest.parse().ok()?)
+    }
+
+    /// Returns whether this release supports any of the versions.
+    pub(crate) fn is_compatible(self) -> bool {
+        self.common(Self::OURS).is_some()
     }
 
     /// Returns the versions that both support, if there are any.
@@ -54,23 +59,13 @@ impl fmt::Display for ProtocolVersions {
     }
 }
 
-impl FromStr for ProtocolVersions {
-    type Err = InvalidProtocolVersions;
-
-    fn from_str(text: &str) -> Result<Self, InvalidProtocolVersions> {
-        let (oldest, latest) = text.split_once('-').ok_or(InvalidProtocolVersions)?;
-        let number = |text: &str| text.parse().map_err(|_| InvalidProtocolVersions);
-        Self::new(number(oldest)?, number(latest)?).ok_or(InvalidProtocolVersions)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn nodes_use_the_latest_common_version() {
-        let range = |text: &str| text.parse::<ProtocolVersions>().unwrap();
+        let range = |text: &str| ProtocolVersions::parse(text).unwrap();
         for (one, other, want) in [
             ("1-1", "1-1", Some(1)),
             ("1-1", "1-2", Some(1)),
@@ -97,15 +92,11 @@ mod tests {
     #[test]
     fn range_is_parsed_as_it_is_written() {
         assert_eq!(
-            ProtocolVersions::OURS.to_string().parse(),
-            Ok(ProtocolVersions::OURS)
+            ProtocolVersions::parse(&ProtocolVersions::OURS.to_string()),
+            Some(ProtocolVersions::OURS)
         );
         for text in ["", "1", "2-1", "1-", "a-b", "1-70000"] {
-            assert_eq!(
-                text.parse::<ProtocolVersions>(),
-                Err(InvalidProtocolVersions),
-                "{text}"
-            );
+            assert_eq!(ProtocolVersions::parse(text), None, "{text}");
         }
     }
 }

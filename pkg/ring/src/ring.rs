@@ -86,7 +86,7 @@ pub(crate) struct Shared {
     pub(crate) peers: Mutex<Peers>,
     settings: Mutex<SettingsComparison>,
     reports: Mutex<Reports>,
-    clock: Clock,
+    pub(crate) clock: Clock,
 }
 
 /// The state of this node, and what it has logged about others.
@@ -107,17 +107,12 @@ struct OwnState {
     logged_protocols: BTreeSet<Arc<str>>,
 }
 
-/// Gossip cannot be started.
+/// The address of gossip cannot be bound.
 #[derive(Debug, thiserror::Error)]
-pub enum StartRingError {
-    /// Its address cannot be bound.
-    #[error("cannot receive gossip at {address}/UDP, check memberlist.bind_addr and bind_port")]
-    Bind {
-        /// The address.
-        address: SocketAddr,
-        /// The error of the system.
-        source: io::Error,
-    },
+#[error("cannot receive gossip at {address}/UDP, check memberlist.bind_addr and bind_port")]
+pub struct StartRingError {
+    address: SocketAddr,
+    source: io::Error,
 }
 
 /// A member cannot be forgotten.
@@ -135,8 +130,6 @@ impl Ring {
     /// Joins the cluster. The node accepts no spans until [`set_state`](Self::set_state). It is not
     /// an error if no other node answers.
     ///
-    /// `shutdown` makes the node leave the cluster, as [`leave`](Self::leave).
-    ///
     /// # Errors
     ///
     /// [`StartRingError`] if the address cannot be bound.
@@ -146,10 +139,9 @@ impl Ring {
         clock: Clock,
         metrics: RingMetrics,
         tasks: &TaskGroup,
-        shutdown: Shutdown,
     ) -> Result<Self, StartRingError> {
         let address = settings.bind;
-        let failed = |source| StartRingError::Bind { address, source };
+        let failed = |source| StartRingError { address, source };
         let socket = UdpSocket::bind(address).await.map_err(failed)?;
         let bound = socket.local_addr().map_err(failed)?;
         #[cfg(target_os = "linux")]
@@ -157,17 +149,10 @@ impl Ring {
             tracing::debug!(%error, "cannot attach the socket filter for gossip");
         }
         let socket = Arc::new(socket);
-        Ok(Self::with_socket(
-            socket, bound, settings, identity, clock, metrics, tasks, shutdown,
-        )
-        .await)
+        Ok(Self::with_socket(socket, bound, settings, identity, clock, metrics, tasks).await)
     }
 
     /// Joins the cluster as [`start`](Self::start), over the socket of a simulation.
-    #[allow(
-        clippy::too_many_arguments,
-        reason = "the arguments of `start`, and the socket"
-    )]
     pub async fn with_socket(
         socket: Arc<dyn DatagramSocket>,
         bound: SocketAddr,
@@ -176,13 +161,9 @@ impl Ring {
         clock: Clock,
         metrics: RingMetrics,
         tasks: &TaskGroup,
-        shutdown: Shutdown,
     ) -> Self {
-        let resolved = timeout(
-            FIRST_RESOLVE_TIMEOUT,
-            seed_nodes::resolve(&*socket, &settings.join),
-        )
-        .await;
+        let resolve = seed_nodes::resolve(&*socket, &settings.join);
+        let resolved = timeout(FIRST_RESOLVE_TIMEOUT, resolve).await;
         let resolved = resolved.unwrap_or_default();
         let gossip_address = advertised_address::gossip_address(&settings, bound, &resolved);
         gossip::warn_if_unprotected(&settings, bound);
@@ -194,7 +175,7 @@ impl Ring {
             peers: Mutex::new(peers),
             settings: Mutex::default(),
             reports: Mutex::default(),
-            clock: clock.clone(),
+            clock,
             gossip_address,
             metrics,
             changed: Notify::new(),
@@ -236,17 +217,9 @@ impl Ring {
             socket,
             settings,
             shared: shared.clone(),
-            clock,
             seeds: resolved,
         };
         tasks.spawn("gossip", Box::pin(gossip.run()));
-        let leaving = shared.leaving.clone();
-        tasks.spawn("gossip-shutdown", async move {
-            tokio::select! {
-                () = shutdown.requested() => leaving.trigger(),
-                () = leaving.requested() => {}
-            }
-        });
         Self(shared)
     }
 
@@ -268,9 +241,7 @@ impl Ring {
     /// Sets the state of this node. A generator that becomes active gets its tokens in steps,
     /// within three seconds.
     pub fn set_state(&self, state: MemberState) {
-        let now = time::now();
-        self.0.own.lock().lifecycler.set_state(state, now);
-        self.0.changed.notify_one();
+        self.change_lifecycle(|lifecycler, now| lifecycler.set_state(state, now));
     }
 
     /// Sets the time between the steps in which a generator gets its tokens. At first it is one second.
@@ -280,20 +251,17 @@ impl Ring {
 
     /// Sets whether this node is read-only instead of active, as an operator requested.
     pub fn set_read_only(&self, is_read_only: bool) {
-        let now = time::now();
-        let own = &self.0.own;
-        own.lock().lifecycler.set_read_only(is_read_only, now);
-        self.0.changed.notify_one();
+        self.change_lifecycle(|lifecycler, now| lifecycler.set_read_only(is_read_only, now));
     }
 
     /// Sets whether this node is joining instead of active, because of a fault.
     pub fn set_suspended(&self, is_suspended: bool) {
-        let now = time::now();
-        self.0
-            .own
-            .lock()
-            .lifecycler
-            .set_suspended(is_suspended, now);
+        self.change_lifecycle(|lifecycler, now| lifecycler.set_suspended(is_suspended, now));
+    }
+
+    /// Changes the state of this node, and publishes it at once.
+    fn change_lifecycle(&self, change: impl FnOnce(&mut Lifecycler, Instant)) {
+        change(&mut self.0.own.lock().lifecycler, time::now());
         self.0.changed.notify_one();
     }
 

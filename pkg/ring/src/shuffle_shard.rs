@@ -11,6 +11,7 @@ use std::sync::Arc;
 use model::{TenantId, Token};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::member::Member;
 use crate::placement::{MemberIndex, Placement};
 
 pub(crate) use candidates::Candidates;
@@ -138,6 +139,11 @@ impl Shard {
                 .is_some_and(|it| it.can_be_home)
         });
         order
+    }
+
+    /// Returns the generator that should be the tenant's home.
+    pub fn home(&self) -> Option<&Member> {
+        self.placement.member(*self.homes().first()?)
     }
 
     /// Returns the owner of a token for this tenant; `None` if no generator accepts spans.

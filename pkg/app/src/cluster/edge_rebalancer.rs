@@ -45,8 +45,6 @@ struct Batch {
     owner: Member,
     parts: Vec<TenantEdges>,
     bytes: usize,
-    /// The last error of that generator.
-    problem: Option<CallError>,
 }
 
 /// The edges of one tenant.
@@ -123,7 +121,11 @@ impl EdgeRebalancer {
             }
             for (owner, part) in self.take_foreign_edges(&tenant) {
                 let batch = batches.entry(Arc::clone(&owner.id));
-                let batch = batch.or_insert_with(|| Batch::to(owner));
+                let batch = batch.or_insert_with(|| Batch {
+                    owner,
+                    parts: Vec::new(),
+                    bytes: 0,
+                });
                 batch.bytes += part.transfer.half_edges.len();
                 batch.parts.push(part);
                 // The edges of one large tenant do not fit into one message.
@@ -147,12 +149,9 @@ impl EdgeRebalancer {
     /// Removes a tenant's edges that other generators own from this one.
     fn take_foreign_edges(&self, tenant: &TenantId) -> Vec<(Member, TenantEdges)> {
         let config = self.overrides.for_tenant(tenant);
-        let shard = self
-            .cluster
-            .ring
-            .view()
-            .shard_of(tenant, shard_settings(&config));
-        let own = &self.cluster.ring.identity().id;
+        let ring = &self.cluster.ring;
+        let shard = ring.view().shard_of(tenant, shard_settings(&config));
+        let own = &ring.identity().id;
         let tokens = TraceTokens::new(self.cluster.seed, tenant);
         let other = |owner: MemberIndex| {
             let member = shard.placement().member(owner);
@@ -180,8 +179,7 @@ impl EdgeRebalancer {
 
     /// Sends a batch to its owner. Puts the edges back if that fails.
     async fn send(&self, mut batch: Batch, enough: &Shutdown) {
-        self.send_with_retries(&mut batch, enough).await;
-        if let Some(error) = batch.problem
+        if let Some(error) = self.send_with_retries(&mut batch, enough).await
             && !batch.parts.is_empty()
         {
             let (owner, tenants) = (batch.owner.id, batch.parts.len());
@@ -197,11 +195,13 @@ impl EdgeRebalancer {
         }
     }
 
-    /// Sends a batch, with retries. Edges that the owner did not confirm stay in the batch.
-    async fn send_with_retries(&self, batch: &mut Batch, enough: &Shutdown) {
+    /// Sends a batch, with retries. Edges that the owner did not confirm stay in the batch. Returns the
+    /// last error.
+    async fn send_with_retries(&self, batch: &mut Batch, enough: &Shutdown) -> Option<CallError> {
+        let mut problem = None;
         for attempt in 1..=MAX_ATTEMPTS {
             if batch.parts.is_empty() || (attempt == 1 && enough.is_triggered()) {
-                return;
+                break;
             }
             let too_late = async {
                 enough.requested().await;
@@ -212,7 +212,7 @@ impl EdgeRebalancer {
             let responses = tokio::select! {
                 biased;
                 responses = self.cluster.clients.transfer_edges(&batch.owner, parts) => responses,
-                () = too_late => return,
+                () = too_late => break,
             };
             let mut is_in_doubt = false;
             let mut responses = responses.into_iter();
@@ -220,15 +220,16 @@ impl EdgeRebalancer {
                 Some(Ok(_)) => false,
                 Some(Err(error)) => {
                     is_in_doubt |= error.is_in_doubt;
-                    batch.problem = Some(error);
+                    problem = Some(error);
                     true
                 }
                 None => true,
             });
             if !is_in_doubt {
-                return;
+                break;
             }
         }
+        problem
     }
 
     fn put_back(&self, tenant: &TenantId, part: &EdgeTransfer) {
@@ -239,17 +240,6 @@ impl EdgeRebalancer {
                 "cannot keep spans that waited for their counterpart; they are missing in service \
                  graphs"
             );
-        }
-    }
-}
-
-impl Batch {
-    fn to(owner: Member) -> Self {
-        Self {
-            owner,
-            parts: Vec::new(),
-            bytes: 0,
-            problem: None,
         }
     }
 }

@@ -119,17 +119,10 @@ impl ScrapeProxy {
         });
         // Any generator can reject a request without a valid tenant.
         if let Ok(Some(tenant)) = self.tenancy.named(&request.uri, &request.headers) {
-            let config = self.overrides.for_tenant(&tenant);
-            let shard = self
-                .cluster
-                .ring
-                .view()
-                .shard_of(&tenant, shard_settings(&config));
-            let first = shard
-                .homes()
-                .first()
-                .and_then(|first| shard.placement().member(*first));
-            generators.sort_by_key(|it| first.is_none_or(|first| first.id != it.id));
+            let (ring, config) = (self.cluster.ring.view(), self.overrides.for_tenant(&tenant));
+            let shard = ring.shard_of(&tenant, shard_settings(&config));
+            let home = shard.home();
+            generators.sort_by_key(|it| home.is_none_or(|home| home.id != it.id));
         }
         generators
     }

@@ -4,7 +4,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::post;
 use lifecycle::TaskGroup;
-use ring::MemberlistConfig;
+use ring::{MemberlistConfig, RingMetrics};
 use server::{Listener, ServeOptions};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
@@ -390,7 +390,6 @@ async fn silent_generator(to: &Process) -> (Ring, TcpListener) {
         Clock::system(),
         RingMetrics::register(&mut telemetry::new_metrics_registry()),
         &tasks,
-        Shutdown::new(),
     );
     let ring = ring.await.unwrap();
     ring.set_state(MemberState::Active);

@@ -83,9 +83,6 @@ impl Draft {
         }
         let mut draft = Self::from_text(name, text, expand_env, flags)?;
         draft.warnings.splice(0..0, warnings);
-        if let Some(overrides) = &mut draft.overrides {
-            overrides.expand_env(expand_env);
-        }
         Ok(draft)
     }
 
@@ -130,17 +127,8 @@ impl Draft {
         let mut config = config.unwrap_or_default();
         config.raise_slack_for_forwarders(&mut root);
         problems.add_further(located(&root, config.validate()));
-        let overrides = match OverridesSources::from_config(&root, &config.overrides) {
-            Ok(mut overrides) => {
-                let forwarders = config.distributor.forwarders.iter();
-                overrides.set_forwarders(forwarders.map(|forwarder| forwarder.name.clone()));
-                Some(overrides)
-            }
-            Err(found) => {
-                problems.add_further(found);
-                None
-            }
-        };
+        let overrides = config.overrides_sources(&root, is_expanded);
+        let overrides = overrides.map_err(|found| problems.add_further(found)).ok();
         warnings.extend(config.without_effect().map(|path| {
             let place = root.locate(&path);
             format!("{place}: {path} has no effect here and is ignored")
@@ -175,6 +163,21 @@ impl Draft {
                 Err(Problems::new())
             }
         }
+    }
+}
+
+impl AppConfig {
+    /// Returns the sources of the tenants' settings. `root` is the document of this configuration.
+    pub(crate) fn overrides_sources(
+        &self,
+        root: &Node,
+        is_expanded: bool,
+    ) -> Result<OverridesSources, Problems> {
+        let mut sources = OverridesSources::from_config(root, &self.overrides)?;
+        let forwarders = self.distributor.forwarders.iter();
+        sources.set_forwarders(forwarders.map(|forwarder| forwarder.name.clone()));
+        sources.expand_env(is_expanded);
+        Ok(sources)
     }
 }
 

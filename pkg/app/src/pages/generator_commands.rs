@@ -7,13 +7,13 @@
 use std::io;
 
 use axum::Router;
-use axum::http::{Method, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::http::Method;
 use axum::routing::get;
 use ring::Ring;
 use telemetry::error_chain;
 use tokio::task::spawn_blocking;
 
+use super::rejection::Rejection;
 use crate::operator_commands::{OperatorCommands, PersistedFlag};
 use crate::request_origin::RequestOrigin;
 
@@ -36,9 +36,7 @@ fn page(
     flag: PersistedFlag,
     changed: impl Fn(bool) + Clone + Send + Sync + 'static,
 ) -> Router {
-    let handler = move |method: Method, origin: RequestOrigin| {
-        handle(path, flag.clone(), changed.clone(), method, origin)
-    };
+    let handler = move |method, origin| handle(path, flag, changed, method, origin);
     let methods = get(handler.clone()).post(handler.clone()).delete(handler);
     Router::new().route(path, methods)
 }
@@ -49,7 +47,7 @@ async fn handle(
     changed: impl Fn(bool) + Send + 'static,
     method: Method,
     origin: RequestOrigin,
-) -> Response {
+) -> Result<&'static str, Rejection> {
     let done = spawn_blocking(move || {
         match method {
             Method::POST => flag.set()?,
@@ -71,12 +69,9 @@ async fn handle(
         .await
         .unwrap_or_else(|error| Err(io::Error::other(error)))
     {
-        Ok(true) => "set\n".into_response(),
-        Ok(false) => "unset\n".into_response(),
-        Err(error) => {
-            let message = format!("{}\n", error_chain(&error));
-            (StatusCode::INTERNAL_SERVER_ERROR, message).into_response()
-        }
+        Ok(true) => Ok("set\n"),
+        Ok(false) => Ok("unset\n"),
+        Err(error) => Err(Rejection::internal(error_chain(&error))),
     }
 }
 

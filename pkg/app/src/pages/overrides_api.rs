@@ -100,9 +100,7 @@ async fn show(
             ));
         }
     };
-    let (shown, version) = shown.map_err(|problems| {
-        Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, problems.summary())
-    })?;
+    let (shown, version) = shown.map_err(|problems| Rejection::internal(problems.summary()))?;
     Ok(document(version.as_ref(), &shown))
 }
 

@@ -1,6 +1,8 @@
 //! Status pages about overrides: the tenants with settings of their own, and the layer of each
 //! value.
 
+use std::iter::once;
+
 use axum::Router;
 use axum::extract::{Path, Query, State};
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
@@ -9,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use model::TenantId;
 use overrides::{ExplainedSetting, Overrides};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use server::Tenancy;
 use settings::Problems;
@@ -26,15 +28,6 @@ struct PageQuery {
     /// `json` or `text`. Takes precedence over the `Accept` header.
     #[serde(default)]
     format: String,
-}
-
-/// A tenant's settings in one line.
-#[derive(Debug, Serialize)]
-struct Summary {
-    /// `*` stands for all tenants without an entry.
-    tenant: String,
-    processors: Value,
-    max_active_series: Value,
 }
 
 /// The format of the response.
@@ -67,23 +60,21 @@ async fn list(
     headers: HeaderMap,
 ) -> Result<Response, Rejection> {
     respond(&query, &headers, &[""], move |format| {
-        let mut summaries = vec![summary("*", &overrides.document(None)?)];
-        for tenant in overrides.tenants() {
-            let document = overrides.document(Some(&tenant))?;
-            summaries.push(summary(&tenant.to_string(), &document));
+        let (mut summaries, mut lines) = (Vec::new(), String::new());
+        for entry in documents(&overrides) {
+            let (tenant, document) = entry?;
+            let of = |key| document.pointer(key).unwrap_or(&Value::Null);
+            let processors = of("/metrics_generator/processors");
+            let limit = of("/metrics_generator/max_active_series");
+            lines += &format!("{tenant}: processors {processors}, max_active_series {limit}\n");
+            summaries.push(
+                json!({"tenant": tenant, "processors": processors, "max_active_series": limit}),
+            );
         }
-        match format {
-            Format::Json => Ok(json(&json!({ "tenants": summaries }))),
-            Format::Text => {
-                let lines = summaries.iter().map(|found| {
-                    format!(
-                        "{}: processors {}, max_active_series {}\n",
-                        found.tenant, found.processors, found.max_active_series
-                    )
-                });
-                Ok(lines.collect())
-            }
-        }
+        Ok(match format {
+            Format::Json => json(&json!({ "tenants": summaries })),
+            Format::Text => lines,
+        })
     })
     .await
 }
@@ -139,10 +130,9 @@ async fn runtime_config(
             None => document,
         };
         let mut tenants = Map::new();
-        tenants.insert("*".to_owned(), shown(overrides.document(None)?));
-        for tenant in overrides.tenants() {
-            let document = overrides.document(Some(&tenant))?;
-            tenants.insert(tenant.to_string(), shown(document));
+        for entry in documents(&overrides) {
+            let (tenant, document) = entry?;
+            tenants.insert(tenant, shown(document));
         }
         let file = json!({ "overrides": tenants });
         match format {
@@ -193,29 +183,21 @@ fn format(query: &PageQuery, headers: &HeaderMap) -> Result<Format, Rejection> {
     }
 }
 
-fn summary(tenant: &str, document: &Value) -> Summary {
-    let of = |key: &str| {
-        let value = document.pointer(&format!("/metrics_generator/{key}"));
-        value.cloned().unwrap_or_default()
-    };
-    Summary {
-        tenant: tenant.to_owned(),
-        processors: of("processors"),
-        max_active_series: of("max_active_series"),
-    }
+/// Returns the settings of each tenant, one at a time. `*` stands for all tenants without an entry.
+fn documents(overrides: &Overrides) -> impl Iterator<Item = Result<(String, Value), Problems>> {
+    let tenants = once(None).chain(overrides.tenants().into_iter().map(Some));
+    tenants.map(|tenant| {
+        let name = tenant.as_ref().map_or("*", TenantId::as_str);
+        Ok((name.to_owned(), overrides.document(tenant.as_ref())?))
+    })
 }
 
 /// Formats a setting with its value and layer.
 fn line(setting: &ExplainedSetting) -> String {
-    let ExplainedSetting {
-        path,
-        value,
-        layer,
-        place,
-    } = setting;
-    match place {
-        Some(place) => format!("{path}: {value}  # {layer}, {place}\n"),
-        None => format!("{path}: {value}  # {layer}\n"),
+    let text = format!("{}: {}  # {}", setting.path, setting.value, setting.layer);
+    match &setting.place {
+        Some(place) => format!("{text}, {place}\n"),
+        None => text + "\n",
     }
 }
 

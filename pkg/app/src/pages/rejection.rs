@@ -26,6 +26,10 @@ impl Rejection {
         Self::new(StatusCode::BAD_REQUEST, why)
     }
 
+    pub(super) fn internal(why: impl ToString) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, why)
+    }
+
     pub(super) fn unknown_tenant() -> Self {
         let why = "the tenant has not sent anything since the start";
         Self::new(StatusCode::NOT_FOUND, why)

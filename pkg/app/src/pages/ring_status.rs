@@ -3,6 +3,8 @@
 
 mod problems;
 
+use std::collections::HashMap;
+
 use api::ring::{ForgetRequest, LargeTenant, MemberSummary, RingResponse};
 use axum::Json;
 use axum::Router;
@@ -17,6 +19,7 @@ use overrides::Overrides;
 use ring::{ForgetError, MemberStatus, NodeReport, Ring, shares};
 use serde::Deserialize;
 
+use super::rejection::Rejection;
 use super::web_pages::html_page;
 use crate::request_origin::RequestOrigin;
 
@@ -73,44 +76,32 @@ async fn forget(
     State(ring): State<Ring>,
     origin: RequestOrigin,
     Json(request): Json<ForgetRequest>,
-) -> Response {
-    match ring.forget(&request.id) {
-        Ok(()) => {
-            tracing::info!(
-                member = request.id,
-                credential = origin.credential(),
-                peer = origin.peer(),
-                "removed a dead member from the ring"
-            );
-            Json(request).into_response()
-        }
-        Err(error) => (status(error), format!("{error}\n")).into_response(),
-    }
-}
-
-fn status(error: ForgetError) -> StatusCode {
-    match error {
-        ForgetError::Unknown => StatusCode::NOT_FOUND,
-        ForgetError::Alive => StatusCode::CONFLICT,
-    }
+) -> Result<Json<ForgetRequest>, Rejection> {
+    ring.forget(&request.id).map_err(|error| match error {
+        ForgetError::Unknown => Rejection::new(StatusCode::NOT_FOUND, error),
+        ForgetError::Alive => Rejection::new(StatusCode::CONFLICT, error),
+    })?;
+    tracing::info!(
+        member = request.id,
+        credential = origin.credential(),
+        peer = origin.peer(),
+        "removed a dead member from the ring"
+    );
+    Ok(Json(request))
 }
 
 /// Describes the cluster as this node sees it. Without `overrides` it names no tenants.
 pub(crate) fn describe(ring: &Ring, overrides: Option<&Overrides>) -> RingResponse {
     let placement = ring.view().placement();
-    let shares = shares(&placement);
-    let share = |id: &str| {
-        let all = placement.members().iter().zip(&shares);
-        let mut found = all.filter(|(member, _)| &*member.id == id);
-        found.next().map_or(0.0, |(_, share)| *share)
-    };
+    let ids = placement.members().iter().map(|member| &member.id);
+    let shares: HashMap<_, _> = ids.zip(shares(&placement)).collect();
     let (members, reports) = (ring.members(), ring.reports());
-    let homes = |id: &str| {
-        reports
-            .iter()
-            .find(|(of, _)| &**of == id)
-            .map_or(0, |(_, report)| report.homes)
-    };
+    let homes: HashMap<_, _> = reports.iter().map(|(id, it)| (id, it.homes)).collect();
+    let summaries = members.iter().map(|status| {
+        let id = &status.member.id;
+        let share = shares.get(id).copied().unwrap_or(0.0);
+        member(status, share, homes.get(id).copied().unwrap_or(0))
+    });
     RingResponse {
         id: ring.identity().id.to_string(),
         cluster_id: ring.cluster_id().map(|id| id.to_string()),
@@ -119,10 +110,7 @@ pub(crate) fn describe(ring: &Ring, overrides: Option<&Overrides>) -> RingRespon
         last_heard_seconds: ring.last_heard().map(|age| age.as_secs_f64()),
         live_distributors: ring.live_distributors() as u64,
         desired_generators: ring.desired_generators(),
-        members: members
-            .iter()
-            .map(|status| member(status, share(&status.member.id), homes(&status.member.id)))
-            .collect(),
+        members: summaries.collect(),
         large_tenants: overrides
             .map(|overrides| large_tenants(ring, overrides))
             .unwrap_or_default(),
@@ -132,40 +120,29 @@ pub(crate) fn describe(ring: &Ring, overrides: Option<&Overrides>) -> RingRespon
 fn large_tenants(ring: &Ring, overrides: &Overrides) -> Vec<LargeTenant> {
     let reports = ring.reports();
     let loads = NodeReport::tenant_loads(reports.iter().map(|(_, report)| report));
-    let tenants = loads
-        .into_iter()
-        .take(MAX_TENANTS)
-        .filter_map(|(tenant, load)| {
-            let tenant = TenantId::parse(tenant).ok()?;
-            let shard = ring
-                .view()
-                .shard_of(&tenant, shard_settings(&overrides.for_tenant(&tenant)));
-            let home = shard
-                .homes()
-                .first()
-                .and_then(|home| shard.placement().member(*home));
-            Some(LargeTenant {
-                tenant: tenant.to_string(),
-                home: home.map(|home| home.id.to_string()).unwrap_or_default(),
-                generators: shard.members().count() as u64,
-                load,
-            })
-        });
-    tenants.collect()
+    let describe = |(tenant, load)| {
+        let tenant = TenantId::parse(tenant).ok()?;
+        let config = overrides.for_tenant(&tenant);
+        let shard = ring.view().shard_of(&tenant, shard_settings(&config));
+        Some(LargeTenant {
+            tenant: tenant.to_string(),
+            home: shard.home().map_or("", |home| &home.id).to_owned(),
+            generators: shard.members().count() as u64,
+            load,
+        })
+    };
+    let largest = loads.into_iter().take(MAX_TENANTS);
+    largest.filter_map(describe).collect()
 }
 
 fn member(status: &MemberStatus, share: f64, homes: u64) -> MemberSummary {
     let member = &status.member;
     let role: &str = member.role.into();
-    let state = match member.is_alive {
-        true => member.state.into(),
-        false => "dead",
-    };
     MemberSummary {
         id: member.id.to_string(),
         incarnation: member.incarnation,
         role: role.to_owned(),
-        state: state.to_owned(),
+        state: member.state_name().to_owned(),
         zone: member.zone.to_string(),
         address: member.address.to_string(),
         gossip_address: status.gossip_address.to_string(),

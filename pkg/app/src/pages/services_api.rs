@@ -56,9 +56,10 @@ pub(crate) struct InspectionRequest {
     after_ms: i64,
 }
 
+/// The query for one service.
 #[derive(Debug, Deserialize)]
-struct ServiceQuery {
-    name: String,
+pub(super) struct ServiceQuery {
+    pub(super) name: String,
 }
 
 impl Services {
@@ -192,14 +193,9 @@ async fn one(
     headers: HeaderMap,
 ) -> Result<Json<ServiceResponse>, Rejection> {
     let tenant = services.tenant(&uri, &headers)?;
-    let unknown = || {
-        Rejection::new(
-            StatusCode::NOT_FOUND,
-            "the tenant has no service of this name",
-        )
-    };
-    let response = services.one(&tenant, &query.name).await;
-    response.map(Json).ok_or_else(unknown)
+    let why = "the tenant has no service of this name";
+    let response = services.one(&tenant, &query.name).await.map(Json);
+    response.ok_or_else(|| Rejection::new(StatusCode::NOT_FOUND, why))
 }
 
 #[cfg(test)]

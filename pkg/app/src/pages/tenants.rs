@@ -26,7 +26,7 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 
 use self::merge_nodes::MergedTenant;
-use self::pagination::{PageStart, Sort, select_page};
+use self::pagination::{Sort, parse_position, select_page};
 use self::tenant_status::SortKeysRequest;
 use super::rejection::Rejection;
 use crate::cluster::{Cluster, NodeResponse, ask_others, merge_responses};
@@ -62,13 +62,11 @@ pub(crate) struct Tenants {
 
 /// The query of the list.
 #[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 pub(crate) struct ListQuery {
-    #[serde(default)]
     pub(crate) sort: String,
-    #[serde(default)]
     pub(crate) after: String,
     pub(crate) limit: Option<usize>,
-    #[serde(default)]
     pub(crate) scope: Scope,
 }
 
@@ -140,8 +138,10 @@ impl Tenants {
         query: ListQuery,
     ) -> Result<TenantsResponse, &'static str> {
         let sort = query.sort.parse::<Sort>().map_err(|_| Sort::ACCEPTED)?;
-        let after = PageStart::parse(&query.after)
-            .ok_or("after must be the value of next on the previous page")?;
+        let after = parse_position(&query.after);
+        if after.is_none() && !query.after.is_empty() {
+            return Err("after must be the value of next on the previous page");
+        }
         let limit = query.limit.unwrap_or(LIMIT).clamp(1, MAX_LIMIT);
         let cluster = self.cluster_of(query.scope);
         let request = SortKeysRequest {
@@ -161,7 +161,7 @@ impl Tenants {
                 *sum = sort.merge_keys(*sum, key);
             }
         }
-        let (page, names) = select_page(keys, &after, limit);
+        let (page, names) = select_page(keys, after.as_ref(), limit);
         let (tenants, more_missing) = self.describe_all(cluster, &names).await;
         MissingNode::add(&mut missing, more_missing);
         Ok(TenantsResponse {

@@ -26,7 +26,7 @@ use ui::{Frame, assets};
 use self::viewer::Viewer;
 use super::missing_service::{MissingQuery, MissingServices};
 use super::ring_status;
-use super::services_api::Services;
+use super::services_api::{ServiceQuery, Services};
 use super::tenants::cardinality::CardinalityQuery;
 use super::tenants::{ListQuery, Scope, Tenants, settings_of};
 use crate::ports::OpenListener;
@@ -62,11 +62,6 @@ struct MapQuery {
 struct SortQuery {
     #[serde(default)]
     sort: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct ServiceQuery {
-    name: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -107,20 +102,15 @@ impl Ui {
 /// Returns replacement pages for a port that clients of several tenants use without credentials.
 /// They explain where the real pages are.
 pub(crate) fn admin_listener_notice(admin: String) -> Router {
-    let explain = move || {
-        let admin = admin.clone();
-        async move {
-            let text = [
-                "Several tenants send spans here, and no authentication is configured. So this \
-                 port cannot tell who you are, and shows no tenant's data.",
-                "The admin listener has the pages; by default only this machine reaches it. To \
-                 have them here, configure authentication. Then you can sign in.",
-            ];
-            let title = "The pages are on the admin listener";
-            let page = ui::session::explain_page(title, &text, Some(&admin));
-            (StatusCode::FORBIDDEN, html_page(page)).into_response()
-        }
-    };
+    let text = [
+        "Several tenants send spans here, and no authentication is configured. So this port cannot \
+         tell who you are, and shows no tenant's data.",
+        "The admin listener has the pages; by default only this machine reaches it. To have them \
+         here, configure authentication. Then you can sign in.",
+    ];
+    let title = "The pages are on the admin listener";
+    let page = ui::session::explain_page(title, &text, Some(&admin));
+    let explain = async move || (StatusCode::FORBIDDEN, html_page(page));
     let paths = [
         "/",
         "/services",

@@ -7,8 +7,7 @@ use distributor::{
     ClusterPusher, ClusterPusherDependencies, Distributor, Forwarders, Limits, LocalGenerator,
 };
 use generator::{
-    ActivityMemory, ClusterIdentity, Dependencies, Generator, NodePushDependencies,
-    NodePushMetrics, NodePushService,
+    ActivityMemory, ClusterIdentity, Dependencies, Generator, NodePushDependencies, NodePushService,
 };
 use model::{Clock, Push, PushError, PushOutcome, PushSpans};
 use overrides::Overrides;
@@ -17,7 +16,7 @@ use server::{MemoryBudget, NodeAuthentication, Tenancy};
 use span_store::SpanStore;
 
 use crate::cluster::Cluster;
-use crate::component_metrics::{DistributorRoleMetrics, GeneratorRoleMetrics};
+use crate::component_metrics::ComponentMetrics;
 use crate::config::AppConfig;
 use crate::error::StartError;
 use crate::generator_role::GeneratorRole;
@@ -29,6 +28,7 @@ pub(super) const STATE_DIR: &str = "state";
 /// What all components need.
 pub(super) struct Common<'a> {
     pub(super) config: &'a AppConfig,
+    pub(super) metrics: &'a ComponentMetrics,
     pub(super) tenancy: Tenancy,
     pub(super) overrides: Overrides,
     pub(super) clock: Clock,
@@ -59,10 +59,7 @@ impl PushSpans for PushTarget {
 }
 
 /// Creates the generator and its remote write. Nothing is restored or sent yet.
-pub(super) fn start_generator(
-    common: &Common<'_>,
-    metrics: GeneratorRoleMetrics,
-) -> Result<GeneratorRole, StartError> {
+pub(super) fn start_generator(common: &Common<'_>) -> Result<GeneratorRole, StartError> {
     let config = &common.config.metrics_generator;
     let storage = &common.config.storage.path;
     let max_lanes = match config.max_lanes {
@@ -71,20 +68,20 @@ pub(super) fn start_generator(
     };
     let remote_write = RemoteWrite::start(
         config.remote_write(common.tenancy.multitenancy_enabled, storage),
-        metrics.remote_write,
+        common.metrics.remote_write.clone(),
         common.clock.clone(),
         &common.background.tasks,
     )
     .map_err(StartError::RemoteWrite)?;
     let span_store = SpanStore::open(
         config.traces_storage.span_store(storage),
-        metrics.span_store,
+        common.metrics.span_store.clone(),
     )
     .map_err(StartError::SpanStore)?;
     let dependencies = Dependencies {
         overrides: common.overrides.clone(),
         remote_write: Some(remote_write.clone()),
-        metrics: metrics.generator,
+        metrics: common.metrics.generator.clone(),
         clock: common.clock.clone(),
         max_lanes,
         deduplicate_pushes: config.deduplicate_pushes,
@@ -107,7 +104,7 @@ pub(super) fn start_generator(
                 incarnation: cluster.ring.identity().incarnation,
                 seed: cluster.seed,
             };
-            Generator::in_cluster(dependencies, identity, metrics.homes)
+            Generator::in_cluster(dependencies, identity, common.metrics.homes.clone())
         }
         None => Generator::new(dependencies),
     };
@@ -123,12 +120,11 @@ pub(super) fn start_distributor(
     here: Option<&Generator>,
     own: Option<&NodePushService>,
     limits: Limits,
-    metrics: DistributorRoleMetrics,
 ) -> Result<Option<Distributor>, StartError> {
     let config = &common.config.distributor;
     let pusher = match (&common.cluster, here) {
         _ if !common.config.target.distributes() => return Ok(None),
-        (Some(cluster), _) => PushTarget::Cluster(cluster_pusher(common, cluster, own, &metrics)),
+        (Some(cluster), _) => PushTarget::Cluster(cluster_pusher(common, cluster, own)),
         (None, Some(generator)) => PushTarget::Local(generator.clone()),
         // A process outside a cluster has all roles.
         (None, None) => {
@@ -139,12 +135,13 @@ pub(super) fn start_distributor(
     let forwarders = Forwarders::start(
         &config.forwarders,
         common.overrides.clone(),
-        &metrics.forwarders,
+        &common.metrics.forwarders,
         &common.forwarding.tasks,
         &common.forwarding.shutdown,
     )
     .map_err(StartError::Forwarders)?;
-    let distributor = Distributor::new(common.tenancy, pusher, metrics.distributor, limits);
+    let metrics = common.metrics.distributor.clone();
+    let distributor = Distributor::new(common.tenancy, pusher, metrics, limits);
     Ok(Some(distributor.with_forwarders(forwarders)))
 }
 
@@ -153,7 +150,6 @@ fn cluster_pusher(
     common: &Common<'_>,
     cluster: &Cluster,
     own: Option<&NodePushService>,
-    metrics: &DistributorRoleMetrics,
 ) -> ClusterPusher {
     let identity = cluster.ring.identity();
     let own = own
@@ -171,7 +167,7 @@ fn cluster_pusher(
         started_at: cluster.began.into(),
         deduplicate_pushes: common.config.metrics_generator.deduplicate_pushes,
         clock: common.clock.clone(),
-        metrics: metrics.distributor.clone(),
+        metrics: common.metrics.distributor.clone(),
     })
 }
 
@@ -180,7 +176,6 @@ pub(super) fn node_pushes(
     common: &Common<'_>,
     cluster: &Cluster,
     generator: &Generator,
-    metrics: NodePushMetrics,
 ) -> NodePushService {
     let back = cluster.clone();
     let dependencies = NodePushDependencies {
@@ -192,7 +187,7 @@ pub(super) fn node_pushes(
         authentication: NodeAuthentication::new(&common.config.node_authentication),
         has_rejoined: Arc::new(move |since| back.has_contact_since(since)),
         budget: common.budget.clone(),
-        metrics,
+        metrics: common.metrics.node_pushes.clone(),
     };
     let background = &common.background;
     NodePushService::start(dependencies, &background.tasks, &background.shutdown)

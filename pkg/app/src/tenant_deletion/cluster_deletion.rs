@@ -20,7 +20,7 @@ use tonic::Status;
 use super::deletion_files::DeletionCommand;
 use super::{DeletionError, OWN_SETTINGS, TenantDeletionService, now_ms, record_result};
 use crate::cluster::{Cluster, NodeResponse, ask_others, merge_responses};
-use crate::node_rpc::NodeMethod;
+use crate::node_rpc::{NodeMethod, parse_tenant};
 use api::tenants::{AllowResponse, DeletionResponse, NotRemoved};
 use rand::seq::IndexedRandom as _;
 
@@ -146,22 +146,18 @@ impl TenantDeletionService {
     /// Returns the timestamp for a new command: the current time, but later than all earlier
     /// commands for the tenant.
     fn next_timestamp(&self, tenant: &TenantId) -> u64 {
-        let last = self
-            .0
-            .deleted
-            .last(tenant)
-            .max(self.0.guard.allowed.last(tenant));
-        now_ms(&self.0.clock).max(last.saturating_add(1))
+        now_ms(&self.0.clock).max(self.last_command_ms(tenant).saturating_add(1))
+    }
+
+    /// Returns when a tenant was last deleted or allowed again, or 0.
+    fn last_command_ms(&self, tenant: &TenantId) -> u64 {
+        let deleted_ms = self.0.deleted.last(tenant);
+        deleted_ms.max(self.0.guard.allowed.last(tenant))
     }
 
     /// Returns whether a deletion was applied already, or the tenant was allowed again after it.
     fn is_applied(&self, tenant: &TenantId, at_ms: u64) -> bool {
-        at_ms
-            <= self
-                .0
-                .deleted
-                .last(tenant)
-                .max(self.0.guard.allowed.last(tenant))
+        at_ms <= self.last_command_ms(tenant)
     }
 
     /// Returns whether a timestamp comes from a wrong clock.
@@ -239,8 +235,7 @@ impl TenantDeletionService {
         &self,
         command: &TenantCommand,
     ) -> Result<DeletionResponse, Status> {
-        let tenant = TenantId::parse(&command.tenant);
-        let tenant = tenant.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let tenant = parse_tenant(&command.tenant)?;
         let begin = Instant::now();
         loop {
             if self.is_applied(&tenant, command.at_ms) {
@@ -267,14 +262,11 @@ impl TenantDeletionService {
                     tokio::select! {
                         () = sleep(CHECK_INTERVAL) => {}
                         () = self.0.background.shutdown.requested() => {
-                            return Err(Status::aborted(error_chain(&DeletionError::Stopping).to_string()));
+                            return Err(DeletionError::Stopping.into());
                         }
                     }
                 }
-                deleted => {
-                    let deleted = deleted.map_err(|error| error_chain(&error).to_string());
-                    return deleted.map_err(Status::aborted);
-                }
+                deleted => return Ok(deleted?),
             }
         }
     }
@@ -296,8 +288,7 @@ impl TenantDeletionService {
     ///
     /// The reason why something is left to do. It is tried again later.
     pub(crate) async fn apply_command(&self, command: &TenantCommand) -> Result<(), Status> {
-        let tenant = TenantId::parse(&command.tenant);
-        let tenant = tenant.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let tenant = parse_tenant(&command.tenant)?;
         self.apply_missed_deletion(&tenant, command).await;
         if command.allowed_ms <= self.0.guard.allowed.last(&tenant) {
             return Ok(());
@@ -309,8 +300,7 @@ impl TenantDeletionService {
                  day",
             ));
         }
-        let allowed = self.allow_here(&tenant, command.allowed_ms).await;
-        allowed.map_err(|error| Status::aborted(error_chain(&error).to_string()))
+        Ok(self.allow_here(&tenant, command.allowed_ms).await?)
     }
 
     /// Asks other nodes for missed commands until shutdown. Does nothing without node
@@ -432,6 +422,12 @@ impl TenantDeletionService {
 /// Doubles the retry interval, up to the maximum.
 fn next_backoff(interval: Duration) -> Duration {
     (2 * interval).min(POLL_INTERVAL)
+}
+
+impl From<DeletionError> for Status {
+    fn from(error: DeletionError) -> Self {
+        Self::aborted(error_chain(&error).to_string())
+    }
 }
 
 /// Keeps the latest deletion and allowance of each tenant. Older ones have no effect.

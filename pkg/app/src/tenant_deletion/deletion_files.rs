@@ -3,7 +3,7 @@
 //! The next process finishes deletions that were interrupted, and knows the finished ones.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::PathBuf;
 
 use model::TenantId;
@@ -102,16 +102,12 @@ impl DeletionFiles {
 
     /// Reads all files. Blocks.
     pub(crate) fn all(&self) -> Vec<(TenantId, DeletionCommand)> {
-        let entries = match fs::read_dir(&self.0) {
-            Ok(entries) => entries,
-            Err(error) => {
-                if error.kind() != ErrorKind::NotFound {
-                    let (path, error) = (self.0.display(), error_chain(&error));
-                    tracing::warn!(%path, %error, "cannot list unfinished deletions of tenants");
-                }
-                return Vec::new();
-            }
-        };
+        let entries = durable_files::if_found(fs::read_dir(&self.0)).unwrap_or_else(|error| {
+            let (path, error) = (self.0.display(), error_chain(&error));
+            tracing::warn!(%path, %error, "cannot list unfinished deletions of tenants");
+            None
+        });
+        let entries = entries.into_iter().flatten();
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let tenants = names.filter_map(|name| TenantId::from_directory(&name));
         tenants

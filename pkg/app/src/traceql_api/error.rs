@@ -75,6 +75,12 @@ impl QueryError {
         }
     }
 
+    /// Returns an error about the text of a parameter.
+    pub(crate) fn not_accepted(name: &'static str, text: &str, expected: &str) -> Self {
+        let problem = format!("{text:?} is not accepted; expected {expected}");
+        Self::parameter(name, problem)
+    }
+
     /// Returns the HTTP status for the client.
     pub(crate) fn http_status(&self) -> StatusCode {
         match self {

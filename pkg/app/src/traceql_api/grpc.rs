@@ -54,9 +54,8 @@ impl TraceqlApi {
     }
 
     async fn call(&self, parts: &Parts, message: Bytes) -> Result<Bytes, Status> {
-        let tenants = self.tenants(&parts.uri, &parts.headers)?;
-        let path = parts.uri.path();
-        let parameters = match path {
+        let (mut request, path) = (self.request(parts)?, parts.uri.path());
+        request.parameters = match path {
             SEARCH => decode::<tempopb::SearchRequest>(message)?.into(),
             TAGS | SCOPED_TAGS => decode::<tempopb::SearchTagsRequest>(message)?.into(),
             TAG_VALUES | TYPED_TAG_VALUES => {
@@ -67,7 +66,6 @@ impl TraceqlApi {
             SUMMARY => decode::<tempopb::SpanMetricsSummaryRequest>(message)?.into(),
             _ => return Err(unknown_method()),
         };
-        let request = self.request(tenants, parameters);
         match path {
             SEARCH => encode(search(request).await),
             TAGS => encode(tags(request).await),

@@ -1,13 +1,12 @@
 //! `/api/metrics/query_range`, `/api/metrics/query` and `/api/metrics/summary`.
 
-use axum::http::HeaderMap;
-use axum::response::Response;
 use traceql::summary::SummaryGroup;
 
 use super::error::QueryError;
+use super::parameters::Parameters;
 use super::questions::{MetricsQuestion, SummaryQuestion, Times};
-use super::span_queries::MetricsAnswer;
-use super::{ApiRequest, json_response, result_json, to_json};
+use super::span_queries::{MetricsAnswer, SpanQueries};
+use super::{ApiRequest, HttpResult, result_json, to_json};
 
 /// The largest number of attributes in `groupBy`.
 const MAX_GROUP_BY: usize = 5;
@@ -39,11 +38,9 @@ impl ApiRequest {
 
     /// Returns the attributes of a summary, and its groups.
     pub(super) async fn groups(&self) -> Result<(Vec<String>, Vec<SummaryGroup>), QueryError> {
-        let question = self.summary_question()?;
-        if self
-            .queries
-            .is_expired(&self.tenants, question.times.period().1)
-        {
+        let question = summary_question(&self.queries, &self.parameters)?;
+        let (_, end_ns) = question.times.period();
+        if self.queries.is_expired(&self.tenants, end_ns) {
             let retention = settings::duration::format(self.queries.retention(&self.tenants));
             let problem = format!("spans are stored for {retention}: use a later time range");
             return Err(QueryError::parameter("end", problem));
@@ -52,63 +49,47 @@ impl ApiRequest {
         let answer = self.queries.ask(&self.tenants, question).await?;
         Ok((by, answer.part.finish(&answer.plan)))
     }
+}
 
-    /// Reads the parameters of a summary.
-    pub(super) fn summary_question(&self) -> Result<SummaryQuestion, QueryError> {
-        // As in Tempo, `limit` has no effect, but an invalid value is rejected.
-        self.parameters.number("limit", 0)?;
-        let by = self.parameters.get("groupBy").unwrap_or_default();
-        let by: Vec<_> = by.split(',').map(|name| name.trim().to_owned()).collect();
-        if by.len() > MAX_GROUP_BY || by.iter().any(String::is_empty) {
-            let problem = format!("expected 1 to {MAX_GROUP_BY} attributes, separated by commas");
-            return Err(QueryError::parameter("groupBy", problem));
-        }
-        let question = SummaryQuestion {
-            query: self.parameters.query().to_owned(),
-            by,
-            times: match (self.parameters.get("start"), self.parameters.get("end")) {
-                (None, None) => Times::ALL,
-                _ => self.parameters.seconds()?,
-            },
-        };
-        self.queries.check_query(&question.query)?;
-        Ok(question)
+/// Reads the parameters of a summary.
+pub(super) fn summary_question(
+    queries: &SpanQueries,
+    parameters: &Parameters,
+) -> Result<SummaryQuestion, QueryError> {
+    // As in Tempo, `limit` has no effect, but an invalid value is rejected.
+    parameters.number("limit", 0)?;
+    let by = parameters.get("groupBy").unwrap_or_default();
+    let by: Vec<_> = by.split(',').map(|name| name.trim().to_owned()).collect();
+    if by.len() > MAX_GROUP_BY || by.iter().any(String::is_empty) {
+        let problem = format!("expected 1 to {MAX_GROUP_BY} attributes, separated by commas");
+        return Err(QueryError::parameter("groupBy", problem));
     }
-}
-
-pub(super) async fn query_range(
-    request: ApiRequest,
-    headers: HeaderMap,
-) -> Result<Response, QueryError> {
-    let answer = request.range().await?;
-    let write = move || {
-        to_json(&result_json::range(
-            &answer.result,
-            answer.incomplete.as_deref(),
-        ))
+    let question = SummaryQuestion {
+        query: parameters.query().to_owned(),
+        by,
+        times: match (parameters.get("start"), parameters.get("end")) {
+            (None, None) => Times::ALL,
+            _ => parameters.seconds()?,
+        },
     };
-    Ok(json_response(&headers, write).await)
+    queries.check_query(&question.query)?;
+    Ok(question)
 }
 
-pub(super) async fn query_instant(
-    request: ApiRequest,
-    headers: HeaderMap,
-) -> Result<Response, QueryError> {
-    let answer = request.instant().await?;
-    let write = move || {
-        to_json(&result_json::instant(
-            &answer.result,
-            answer.incomplete.as_deref(),
-        ))
-    };
-    Ok(json_response(&headers, write).await)
+pub(super) async fn query_range(request: ApiRequest) -> HttpResult {
+    let MetricsAnswer { result, incomplete } = request.range().await?;
+    let write = move || to_json(&result_json::range(&result, incomplete.as_deref()));
+    request.json(write).await
 }
 
-pub(super) async fn summary(
-    request: ApiRequest,
-    headers: HeaderMap,
-) -> Result<Response, QueryError> {
+pub(super) async fn query_instant(request: ApiRequest) -> HttpResult {
+    let MetricsAnswer { result, incomplete } = request.instant().await?;
+    let write = move || to_json(&result_json::instant(&result, incomplete.as_deref()));
+    request.json(write).await
+}
+
+pub(super) async fn summary(request: ApiRequest) -> HttpResult {
     let (by, groups) = request.groups().await?;
     let write = move || result_json::summary(&by, &groups).to_string();
-    Ok(json_response(&headers, write).await)
+    request.json(write).await
 }

@@ -23,12 +23,8 @@ pub(super) struct Parameters(Vec<(String, String)>);
 impl Parameters {
     /// Returns the parameters of a request that has no URL. Empty ones count as missing.
     pub(super) fn new<const N: usize>(parameters: [(&str, String); N]) -> Self {
-        let parameters = parameters.into_iter();
-        Self(
-            parameters
-                .map(|(name, value)| (name.to_owned(), value))
-                .collect(),
-        )
+        let owned = parameters.map(|(name, value)| (name.to_owned(), value));
+        Self(owned.into())
     }
 
     /// Reads the parameters of a URL.
@@ -41,24 +37,26 @@ impl Parameters {
 
     /// Returns a parameter; `None` if it is missing or empty.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
-        let mut named = self.0.iter().filter(|(key, _)| key == name);
-        let value = named.next().map(|(_, value)| value.as_str());
-        value.filter(|value| !value.is_empty())
+        let (_, value) = self.0.iter().find(|(key, _)| key == name)?;
+        (!value.is_empty()).then_some(value)
     }
 
     /// Returns a number; `default` if it is missing or 0.
     pub(super) fn number(&self, name: &'static str, default: usize) -> Result<usize, QueryError> {
-        let Some(text) = self.get(name) else {
-            return Ok(default);
-        };
-        match text.parse() {
-            Ok(0) => Ok(default),
-            Ok(number) => Ok(number),
-            Err(_) => Err(QueryError::parameter(
-                name,
-                format!("{text:?} is not accepted; expected a number"),
-            )),
-        }
+        let number = self.parsed(name, |text| text.parse().ok(), "a number")?;
+        Ok(number.filter(|number| *number > 0).unwrap_or(default))
+    }
+
+    /// Parses a parameter; `None` if it is missing. `expected` describes the accepted values.
+    fn parsed<T>(
+        &self,
+        name: &'static str,
+        parse: fn(&str) -> Option<T>,
+        expected: &str,
+    ) -> Result<Option<T>, QueryError> {
+        let value =
+            |text| parse(text).ok_or_else(|| QueryError::not_accepted(name, text, expected));
+        self.get(name).map(value).transpose()
     }
 
     /// Returns the text of the query, `q` or `query`.
@@ -94,16 +92,9 @@ impl Parameters {
         limits: &MetricsQueryConfig,
     ) -> Result<Times, QueryError> {
         let (start_ns, end_ns) = self.period(now_ns)?;
-        let step_ns = match self.get("step") {
-            Some(text) => parse_step(text).ok_or_else(|| {
-                let problem = format!(
-                    "{text:?} is not accepted; expected a duration such as 15s or 1m30s, or a number \
-                     of seconds"
-                );
-                QueryError::parameter("step", problem)
-            })?,
-            None => TimeRange::default_step_ns(start_ns, end_ns),
-        };
+        let expected = "a duration such as 15s or 1m30s, or a number of seconds";
+        let step_ns = self.parsed("step", parse_step, expected)?;
+        let step_ns = step_ns.unwrap_or_else(|| TimeRange::default_step_ns(start_ns, end_ns));
         check_graph(start_ns, end_ns, step_ns, limits)
     }
 
@@ -129,28 +120,13 @@ impl Parameters {
     }
 
     fn since_ns(&self) -> Result<u64, QueryError> {
-        let since = match self.get("since") {
-            Some(text) => parse_since(text).ok_or_else(|| {
-                let problem =
-                    format!("{text:?} is not accepted; expected a duration such as 1h30m");
-                QueryError::parameter("since", problem)
-            })?,
-            None => DEFAULT_SINCE,
-        };
-        Ok(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
+        let since = self.parsed("since", parse_since, "a duration such as 1h30m")?;
+        Ok(u64::try_from(since.unwrap_or(DEFAULT_SINCE).as_nanos()).unwrap_or(u64::MAX))
     }
 
     fn time(&self, name: &'static str) -> Result<Option<u64>, QueryError> {
-        let Some(text) = self.get(name) else {
-            return Ok(None);
-        };
-        parse_time(text).map(Some).ok_or_else(|| {
-            let problem = format!(
-                "{text:?} is not accepted; expected seconds or nanoseconds since 1970, or a time such as \
-                 2023-11-14T22:13:20Z"
-            );
-            QueryError::parameter(name, problem)
-        })
+        let expected = "seconds or nanoseconds since 1970, or a time such as 2023-11-14T22:13:20Z";
+        self.parsed(name, parse_time, expected)
     }
 
     /// Returns the time range of a search, in whole seconds. A missing start or end leaves that
@@ -200,11 +176,7 @@ pub(crate) fn check_graph(
 }
 
 /// Checks the length of a time range.
-pub(crate) fn check_duration(
-    start_ns: u64,
-    end_ns: u64,
-    longest: Duration,
-) -> Result<(), QueryError> {
+fn check_duration(start_ns: u64, end_ns: u64, longest: Duration) -> Result<(), QueryError> {
     let Some(length) = end_ns.checked_sub(start_ns) else {
         return Err(QueryError::parameter("end", "must be after the start"));
     };

@@ -19,6 +19,9 @@ use super::error::QueryError;
 /// The largest number of values in a response, which then has about 70 MB of JSON.
 const MAX_RESULT_VALUES: usize = 2_000_000;
 
+/// The result of reading the spans of a tenant on this node.
+type Read<Part> = Result<QueryOutcome<Part>, ReadError>;
+
 /// A question about spans. Its partial answers can be merged in any order.
 pub(crate) trait Question: Clone + Send + 'static {
     /// The question, prepared for threads.
@@ -36,11 +39,7 @@ pub(crate) trait Question: Clone + Send + 'static {
     fn empty(plan: &Self::Plan) -> Self::Part;
 
     /// Answers the question from the spans of a tenant on this node.
-    fn read(
-        plan: &Self::Plan,
-        runner: &QueryRunner,
-        scope: &QueryScope,
-    ) -> Result<QueryOutcome<Self::Part>, ReadError>;
+    fn read(plan: &Self::Plan, runner: &QueryRunner, scope: &QueryScope) -> Read<Self::Part>;
 
     /// Adds another part.
     fn merge(part: &mut Self::Part, other: Self::Part) -> Result<(), QueryError>;
@@ -199,11 +198,7 @@ impl Question for MetricsQuestion {
         plan.start()
     }
 
-    fn read(
-        plan: &Plan,
-        runner: &QueryRunner,
-        scope: &QueryScope,
-    ) -> Result<QueryOutcome<Part>, ReadError> {
+    fn read(plan: &Plan, runner: &QueryRunner, scope: &QueryScope) -> Read<Part> {
         runner.run(plan, scope)
     }
 
@@ -234,13 +229,8 @@ impl Question for SearchQuestion {
             traces: self.traces,
             spans: self.spans,
         };
-        let range = self.times.range()?;
-        Ok(SearchPlan::new(
-            &query,
-            range,
-            limits,
-            options(is_canceled),
-        )?)
+        let (range, options) = (self.times.range()?, options(is_canceled));
+        Ok(SearchPlan::new(&query, range, limits, options)?)
     }
 
     fn bounds(&self) -> (u64, u64) {
@@ -251,11 +241,7 @@ impl Question for SearchQuestion {
         plan.start()
     }
 
-    fn read(
-        plan: &SearchPlan,
-        runner: &QueryRunner,
-        scope: &QueryScope,
-    ) -> Result<QueryOutcome<SearchPart>, ReadError> {
+    fn read(plan: &SearchPlan, runner: &QueryRunner, scope: &QueryScope) -> Read<SearchPart> {
         runner.run(plan, scope)
     }
 
@@ -296,11 +282,7 @@ impl Question for SummaryQuestion {
         plan.start()
     }
 
-    fn read(
-        plan: &SummaryPlan,
-        runner: &QueryRunner,
-        scope: &QueryScope,
-    ) -> Result<QueryOutcome<SummaryPart>, ReadError> {
+    fn read(plan: &SummaryPlan, runner: &QueryRunner, scope: &QueryScope) -> Read<SummaryPart> {
         runner.run(plan, scope)
     }
 
@@ -338,11 +320,7 @@ impl Question for TraceQuestion {
         Vec::new()
     }
 
-    fn read(
-        id: &[u8; 16],
-        runner: &QueryRunner,
-        scope: &QueryScope,
-    ) -> Result<QueryOutcome<Vec<u8>>, ReadError> {
+    fn read(id: &[u8; 16], runner: &QueryRunner, scope: &QueryScope) -> Read<Vec<u8>> {
         runner.find_trace(id, scope)
     }
 

@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 
 use axum::extract::Path;
-use axum::http::HeaderMap;
-use axum::response::Response;
 use serde_json::{Value, json};
 use traceql::ast::{Attribute, Field, Intrinsic, Scope};
 use traceql::results::SearchResult;
@@ -13,7 +11,7 @@ use super::error::QueryError;
 use super::parameters::Parameters;
 use super::questions::SearchQuestion;
 use super::questions::tags::{TagNames, TagNamesQuestion, TagValue, TagValuesQuestion};
-use super::{ApiRequest, json_response, result_json, to_json};
+use super::{ApiRequest, HttpResult, result_json, to_json};
 use crate::config::SearchConfig;
 
 /// The number of spans for each trace if the request does not say it.
@@ -109,17 +107,14 @@ impl ApiRequest {
             && Scope::from_name(scope).is_none()
         {
             let scopes = Scope::ALL.map(Scope::name).join(", ");
-            let problem = format!("{scope:?} is not accepted; expected {scopes} or {INTRINSIC}");
-            return Err(QueryError::parameter("scope", problem));
+            let expected = format!("{scopes} or {INTRINSIC}");
+            return Err(QueryError::not_accepted("scope", scope, &expected));
         }
         let mut names = TagNames::new();
         if self.has_spans() && wanted != Some(INTRINSIC) {
             let times = self.parameters.seconds()?;
-            names = self
-                .queries
-                .ask(&self.tenants, TagNamesQuestion { times })
-                .await?
-                .part;
+            let question = TagNamesQuestion { times };
+            names = self.queries.ask(&self.tenants, question).await?.part;
         }
         let limit = self.parameters.number("limit", usize::MAX)?;
         for names in names.values_mut() {
@@ -187,13 +182,10 @@ impl ApiRequest {
     }
 }
 
-pub(super) async fn search(
-    request: ApiRequest,
-    headers: HeaderMap,
-) -> Result<Response, QueryError> {
+pub(super) async fn search(request: ApiRequest) -> HttpResult {
     let (traces, is_complete) = request.traces().await?;
     let write = move || to_json(&result_json::search(&traces, is_complete));
-    Ok(json_response(&headers, write).await)
+    request.json(write).await
 }
 
 /// Returns the query of a search. Older clients send `tags`, `minDuration` and `maxDuration` instead.
@@ -237,46 +229,32 @@ fn tags(text: &str) -> Result<Vec<(String, String)>, QueryError> {
 }
 
 /// `/api/search/tags`: the names of all attributes.
-pub(super) async fn tag_names(
-    request: ApiRequest,
-    headers: HeaderMap,
-) -> Result<Response, QueryError> {
+pub(super) async fn tag_names(request: ApiRequest) -> HttpResult {
     let names = request.tag_names().await?;
     let write = move || json!({"tagNames": names, "metrics": {}}).to_string();
-    Ok(json_response(&headers, write).await)
+    request.json(write).await
 }
 
 /// `/api/v2/search/tags`: the names of all attributes by scope.
-pub(super) async fn scoped_tag_names(
-    request: ApiRequest,
-    headers: HeaderMap,
-) -> Result<Response, QueryError> {
+pub(super) async fn scoped_tag_names(request: ApiRequest) -> HttpResult {
     let scopes = request.scoped_tag_names().await?.into_iter();
     let scopes = scopes.map(|(name, tags)| json!({"name": name, "tags": tags}));
     let write = move || json!({"scopes": scopes.collect::<Value>(), "metrics": {}}).to_string();
-    Ok(json_response(&headers, write).await)
+    request.json(write).await
 }
 
 /// `/api/search/tag/{name}/values`: the values as text.
-pub(super) async fn tag_values(
-    Path(name): Path<String>,
-    request: ApiRequest,
-    headers: HeaderMap,
-) -> Result<Response, QueryError> {
+pub(super) async fn tag_values(Path(name): Path<String>, request: ApiRequest) -> HttpResult {
     let values = request.tag_values(&name).await?;
     let write = move || json!({"tagValues": values, "metrics": {}}).to_string();
-    Ok(json_response(&headers, write).await)
+    request.json(write).await
 }
 
 /// `/api/v2/search/tag/{name}/values`: the values with their types. The name has a scope, as in a query.
-pub(super) async fn typed_tag_values(
-    Path(name): Path<String>,
-    request: ApiRequest,
-    headers: HeaderMap,
-) -> Result<Response, QueryError> {
+pub(super) async fn typed_tag_values(Path(name): Path<String>, request: ApiRequest) -> HttpResult {
     let values = request.typed_tag_values(&name).await?;
     let write = move || json!({"tagValues": values, "metrics": {}}).to_string();
-    Ok(json_response(&headers, write).await)
+    request.json(write).await
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ use super::questions::{AnyQuestion, MetricsQuestion, Question, Times, TraceQuest
 use super::to_json;
 use crate::cluster::Cluster;
 use crate::config::QueryFrontendConfig;
-use crate::node_rpc::NodeMethod;
+use crate::node_rpc::{NodeMethod, parse_tenant};
 
 /// The part of the time limit after which the answer of other nodes counts as missing.
 const NODE_SHARE: u32 = 2;
@@ -344,8 +344,7 @@ impl SpanQueries {
     ///
     /// Cancel-safe: threads stop when the future is dropped.
     pub(crate) async fn answer_node(&self, request: NodeQuestion) -> Result<Bytes, Status> {
-        let tenant = TenantId::parse(&request.tenant);
-        let tenant = tenant.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let tenant = parse_tenant(&request.tenant)?;
         let encoded = match request.question {
             AnyQuestion::Metrics(question) => self.encoded_answer(tenant, question).await,
             AnyQuestion::Search(question) => self.encoded_answer(tenant, question).await,

@@ -11,10 +11,12 @@ use serde_json::{Value, json};
 
 use super::json_object::{Object, double};
 
-/// Adds attributes, and the number of those that the client dropped.
-fn attributes(object: &mut Object, attributes: &[KeyValue], dropped: u32) {
-    object.list("attributes", attributes, attribute);
-    object.set("droppedAttributesCount", dropped);
+impl Object {
+    /// Adds attributes, and the number of those that the client dropped.
+    fn attributes(&mut self, attributes: &[KeyValue], dropped: u32) {
+        self.list("attributes", attributes, attribute);
+        self.set("droppedAttributesCount", dropped);
+    }
 }
 
 /// Writes the spans of a resource.
@@ -22,11 +24,7 @@ pub(super) fn resource_spans(spans: &ResourceSpans) -> Value {
     let mut object = Object::default();
     if let Some(resource) = &spans.resource {
         let mut written = Object::default();
-        attributes(
-            &mut written,
-            &resource.attributes,
-            resource.dropped_attributes_count,
-        );
+        written.attributes(&resource.attributes, resource.dropped_attributes_count);
         object.add("resource", written.finish());
     }
     object.list("scopeSpans", &spans.scope_spans, scope_spans);
@@ -48,11 +46,7 @@ fn instrumentation_scope(scope: &InstrumentationScope) -> Value {
     let mut object = Object::default();
     object.set("name", &*scope.name);
     object.set("version", &*scope.version);
-    attributes(
-        &mut object,
-        &scope.attributes,
-        scope.dropped_attributes_count,
-    );
+    object.attributes(&scope.attributes, scope.dropped_attributes_count);
     object.finish()
 }
 
@@ -71,7 +65,7 @@ fn span(span: &Span) -> Value {
     }
     object.long("startTimeUnixNano", span.start_time_unix_nano);
     object.long("endTimeUnixNano", span.end_time_unix_nano);
-    attributes(&mut object, &span.attributes, span.dropped_attributes_count);
+    object.attributes(&span.attributes, span.dropped_attributes_count);
     object.list("events", &span.events, event);
     object.set("droppedEventsCount", span.dropped_events_count);
     object.list("links", &span.links, link);
@@ -98,11 +92,7 @@ fn event(event: &Event) -> Value {
     let mut object = Object::default();
     object.long("timeUnixNano", event.time_unix_nano);
     object.set("name", &*event.name);
-    attributes(
-        &mut object,
-        &event.attributes,
-        event.dropped_attributes_count,
-    );
+    object.attributes(&event.attributes, event.dropped_attributes_count);
     object.finish()
 }
 
@@ -111,7 +101,7 @@ fn link(link: &Link) -> Value {
     object.set("traceId", STANDARD.encode(&link.trace_id));
     object.set("spanId", STANDARD.encode(&link.span_id));
     object.set("traceState", &*link.trace_state);
-    attributes(&mut object, &link.attributes, link.dropped_attributes_count);
+    object.attributes(&link.attributes, link.dropped_attributes_count);
     object.set("flags", link.flags);
     object.finish()
 }

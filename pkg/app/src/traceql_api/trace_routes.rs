@@ -3,16 +3,17 @@
 use axum::extract::Path;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::otlp::trace::TracesData;
 use serde_json::{Map, Value, json};
 
 use super::error::QueryError;
+use super::json_object::Object;
 use super::span_queries::TraceAnswer;
 use super::trace_json::resource_spans;
-use super::{ApiRequest, json_response};
+use super::{ApiRequest, HttpResult};
 
 /// The media type with which Grafana asks for protobuf.
 const PROTOBUF: &str = "application/protobuf";
@@ -21,19 +22,12 @@ const PROTOBUF: &str = "application/protobuf";
 pub(crate) fn parse_trace_id(text: &str) -> Result<[u8; 16], QueryError> {
     let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let number = u128::from_str_radix(text, 16).ok().filter(|_| is_hex);
-    let number = number.ok_or_else(|| {
-        let problem = format!("{text:?} is not accepted; expected up to 32 hexadecimal digits");
-        QueryError::parameter("trace id", problem)
-    })?;
-    Ok(number.to_be_bytes())
+    let invalid = || QueryError::not_accepted("trace id", text, "up to 32 hexadecimal digits");
+    number.map(u128::to_be_bytes).ok_or_else(invalid)
 }
 
 /// `/api/traces/{id}`. An unknown trace is 404.
-pub(super) async fn trace(
-    Path(id): Path<String>,
-    request: ApiRequest,
-    headers: HeaderMap,
-) -> Result<Response, QueryError> {
+pub(super) async fn trace(Path(id): Path<String>, request: ApiRequest) -> HttpResult {
     let answer = find(&request, &id).await?;
     if answer.trace.is_empty() {
         if let Some(reason) = answer.incomplete {
@@ -43,37 +37,32 @@ pub(super) async fn trace(
         let message = "no span of this trace is kept\n";
         return Ok((StatusCode::NOT_FOUND, message).into_response());
     }
-    if accepts_protobuf(&headers) {
+    if accepts_protobuf(&request.headers) {
         return Ok(([(CONTENT_TYPE, PROTOBUF)], answer.trace).into_response());
     }
     let write = move || json!({"batches": batches(&answer.trace)}).to_string();
-    Ok(json_response(&headers, write).await)
+    request.json(write).await
 }
 
 /// `/api/v2/traces/{id}`. An unknown trace is empty.
-pub(super) async fn trace_with_status(
-    Path(id): Path<String>,
-    request: ApiRequest,
-    headers: HeaderMap,
-) -> Result<Response, QueryError> {
+pub(super) async fn trace_with_status(Path(id): Path<String>, request: ApiRequest) -> HttpResult {
     let answer = find(&request, &id).await?;
-    if accepts_protobuf(&headers) {
+    if accepts_protobuf(&request.headers) {
         return Ok(([(CONTENT_TYPE, PROTOBUF)], encode_with_status(&answer)).into_response());
     }
-    Ok(json_response(&headers, move || {
+    let write = move || {
         let mut trace = Map::new();
         if !answer.trace.is_empty() {
             trace.insert("resourceSpans".to_owned(), batches(&answer.trace));
         }
-        match &answer.incomplete {
-            None => json!({"trace": trace, "metrics": {}}),
-            Some(reason) => {
-                json!({"trace": trace, "metrics": {}, "status": "PARTIAL", "message": reason})
-            }
-        }
-        .to_string()
-    })
-    .await)
+        let mut response = Object::default();
+        response.add("trace", trace);
+        response.add("metrics", Map::new());
+        response.set("status", answer.incomplete.as_ref().map(|_| "PARTIAL"));
+        response.set("message", answer.incomplete);
+        response.finish().to_string()
+    };
+    request.json(write).await
 }
 
 async fn find(request: &ApiRequest, id: &str) -> Result<TraceAnswer, QueryError> {

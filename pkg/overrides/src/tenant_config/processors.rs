@@ -11,6 +11,8 @@ use settings::JsonSchema;
     Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
+#[derive(strum::Display, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Processor {
     /// Requests between services.
     ServiceGraphs,
@@ -42,15 +44,7 @@ impl Processor {
 
     /// Returns the name in settings and labels, which is the same as in Tempo.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::ServiceGraphs => "service-graphs",
-            Self::SpanMetrics => "span-metrics",
-            Self::SpanMetricsLatency => "span-metrics-latency",
-            Self::SpanMetricsCount => "span-metrics-count",
-            Self::SpanMetricsSize => "span-metrics-size",
-            Self::HostInfo => "host-info",
-            Self::LocalBlocks => "local-blocks",
-        }
+        self.into()
     }
 
     /// Returns whether the processor turns spans into series.
@@ -68,12 +62,6 @@ impl Processor {
 
     fn bit(self) -> u8 {
         1 << self as u8
-    }
-}
-
-impl fmt::Display for Processor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 
@@ -108,11 +96,8 @@ impl Processors {
 
 impl FromIterator<Processor> for Processors {
     fn from_iter<I: IntoIterator<Item = Processor>>(processors: I) -> Self {
-        Self(
-            processors
-                .into_iter()
-                .fold(0, |bits, processor| bits | processor.bit()),
-        )
+        let bits = processors.into_iter().map(Processor::bit);
+        Self(bits.fold(0, |all, bit| all | bit))
     }
 }
 
@@ -136,9 +121,7 @@ impl Serialize for Processors {
 
 impl<'de> Deserialize<'de> for Processors {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Vec::<Processor>::deserialize(deserializer)?
-            .into_iter()
-            .collect())
+        Vec::deserialize(deserializer).map(Self::from_iter)
     }
 }
 

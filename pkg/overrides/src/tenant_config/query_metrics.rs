@@ -1,7 +1,5 @@
 //! Settings of query metrics: counters that a tenant defines by TraceQL queries.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 use settings::JsonSchema;
 use traceql::ast::{Attribute, Body, Field, Function, Intrinsic, MetricsExpr, MetricsQuery};
@@ -69,11 +67,10 @@ impl QueryMetricConfig {
             }
         };
         check_function(counted)?;
-        let mut labels = Vec::new();
-        let mut unique = BTreeSet::new();
+        let mut labels: Vec<CounterLabel> = Vec::new();
         for attribute in &counted.by {
             let label = label_name(attribute)?;
-            if !unique.insert(label.clone()) {
+            if labels.iter().any(|known| known.name == label) {
                 return Err(format!("has two labels named {label:?}"));
             }
             labels.push(CounterLabel {
@@ -102,20 +99,18 @@ impl QueryMetricConfig {
 
 /// Checks that values of different intervals can be added up.
 fn check_function(counted: &MetricsQuery) -> Result<(), String> {
-    let (name, instead) = match &counted.function {
+    let instead = match &counted.function {
         Function::Rate | Function::CountOverTime | Function::SumOverTime(_) => return Ok(()),
-        Function::MinOverTime(_) => ("min_over_time", "use the span metrics' histogram"),
-        Function::MaxOverTime(_) => ("max_over_time", "use the span metrics' histogram"),
-        Function::QuantileOverTime(..) => ("quantile_over_time", "use the span metrics' histogram"),
-        Function::HistogramOverTime(_) => {
-            ("histogram_over_time", "use the span metrics' histogram")
+        Function::MinOverTime(_)
+        | Function::MaxOverTime(_)
+        | Function::QuantileOverTime(..)
+        | Function::HistogramOverTime(_) => "use the span metrics' histogram",
+        Function::AvgOverTime(_) => {
+            "define metrics with sum_over_time and count_over_time, and divide them in PromQL"
         }
-        Function::AvgOverTime(_) => (
-            "avg_over_time",
-            "define metrics with sum_over_time and count_over_time, and divide them in PromQL",
-        ),
-        Function::Compare { .. } => ("compare", "use it in a query for a chart"),
+        Function::Compare { .. } => "use it in a query for a chart",
     };
+    let name = counted.function.name();
     Err(format!(
         "{name} cannot become a counter, because its results cannot be added up: {instead}"
     ))

@@ -57,7 +57,7 @@ pub enum UserOverridesError {
     Busy,
     /// The store fails. The current settings stay in force.
     #[error("the store for overrides is not available; try again")]
-    Unavailable(#[source] StoreError),
+    Unavailable(#[from] StoreError),
     /// The process is stopping.
     #[error("spanmill is stopping; try again")]
     Stopping,

@@ -13,7 +13,7 @@ use futures_util::stream;
 use model::TenantId;
 use parking_lot::Mutex;
 use settings::Problems;
-use telemetry::Expected;
+use telemetry::{Expected, gauge_value};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -72,6 +72,12 @@ impl KnownDocuments {
     pub(super) fn version(&self, tenant: &TenantId) -> Option<Version> {
         let state = self.0.lock();
         state.tenants.get(tenant)?.version.clone()
+    }
+
+    /// Returns whether a tenant's settings were fetched with this tag in the listing.
+    fn has_tag(&self, tenant: &TenantId, tag: &str) -> bool {
+        let state = self.0.lock();
+        state.tenants.get(tenant).and_then(|it| it.tag.as_deref()) == Some(tag)
     }
 
     /// Returns the number of tenants with stored settings.
@@ -143,32 +149,24 @@ impl UserOverrides {
     pub(super) async fn poll(&self) -> Result<(), StoreError> {
         self.0.metrics.lists.inc();
         let since = self.0.known.0.lock().sequence;
-        let listed = self.0.store.list().await?;
+        let mut listed = self.0.store.list().await?;
         let names: BTreeSet<_> = listed.iter().map(|(tenant, _)| tenant.clone()).collect();
-        let changed: Vec<_> = {
-            let known = self.0.known.0.lock();
-            let is_new = |tenant: &TenantId, tag: &String| {
-                let seen = known.tenants.get(tenant);
-                seen.and_then(|seen| seen.tag.as_ref()) != Some(tag)
-            };
-            let changed = listed.into_iter();
-            changed
-                .filter(|(tenant, tag)| is_new(tenant, tag))
-                .collect()
-        };
+        listed.retain(|(tenant, tag)| !self.0.known.has_tag(tenant, tag));
         self.remove_unlisted(&names, since);
-        let fetches = stream::iter(changed).map(|(tenant, tag)| self.fetch_document(tenant, tag));
+        let fetches = stream::iter(listed).map(|(tenant, tag)| self.fetch_document(tenant, tag));
         let mut batches = fetches
             .buffer_unordered(CONCURRENT_FETCHES)
             .chunks(APPLY_BATCH);
-        let mut failed: Option<(usize, TenantId, StoreError)> = None;
+        let (mut first_failure, mut count) = (None, 0_usize);
         while let Some(batch) = batches.next().await {
             let mut found = Vec::new();
             for fetched in batch {
-                match (fetched, &mut failed) {
-                    (Ok(one), _) => found.push(one),
-                    (Err(_), Some((count, ..))) => *count += 1,
-                    (Err((tenant, error)), failed) => *failed = Some((1, tenant, error)),
+                match fetched {
+                    Ok(one) => found.push(one),
+                    Err(failure) => {
+                        first_failure.get_or_insert(failure);
+                        count += 1;
+                    }
                 }
             }
             let overrides = self.clone();
@@ -177,7 +175,7 @@ impl UserOverrides {
             // This fails only after a panic, which is logged. The next poll tries again.
             let _ = put.await;
         }
-        if let Some((count, tenant, error)) = failed {
+        if let Some((tenant, error)) = first_failure {
             tracing::warn!(
                 count,
                 first = %tenant,
@@ -198,17 +196,13 @@ impl UserOverrides {
         tenant: TenantId,
         tag: String,
     ) -> Result<FetchedDocument, (TenantId, StoreError)> {
-        self.0.metrics.fetches.inc();
-        match self.0.store.get(&tenant).await {
+        match self.fetch(&tenant).await {
             Ok(stored) => Ok(FetchedDocument {
                 tenant,
                 tag,
                 stored,
             }),
-            Err(error) => {
-                self.0.metrics.fetch_failures.inc();
-                Err((tenant, error))
-            }
+            Err(error) => Err((tenant, error)),
         }
     }
 
@@ -223,8 +217,7 @@ impl UserOverrides {
             }
             stays
         });
-        self.0.overrides.set_api_layers(gone);
-        self.update_gauges(&known);
+        self.apply_layers(gone, &known);
     }
 
     /// Applies fetched documents. Skips tenants that this process has written since the poll began
@@ -262,8 +255,7 @@ impl UserOverrides {
                 }
             }
         }
-        self.0.overrides.set_api_layers(layers);
-        self.update_gauges(&known);
+        self.apply_layers(layers, &known);
     }
 
     /// Applies settings that this process just stored.
@@ -294,15 +286,14 @@ impl UserOverrides {
             written_at: known.sequence,
         };
         known.tenants.insert(tenant.clone(), seen);
-        let layers = vec![(tenant.clone(), layer.map(Arc::new))];
-        self.0.overrides.set_api_layers(layers);
-        self.update_gauges(&known);
+        self.apply_layers(vec![(tenant.clone(), layer.map(Arc::new))], &known);
     }
 
-    fn update_gauges(&self, known: &State) {
+    /// Replaces the layers of some tenants, and updates the gauges.
+    fn apply_layers(&self, layers: Vec<(TenantId, Option<Arc<Layer>>)>, known: &State) {
+        self.0.overrides.set_api_layers(layers);
         let count = |matches: fn(&KnownDocument) -> bool| {
-            let matching = known.tenants.values().filter(|seen| matches(seen));
-            i64::try_from(matching.count()).unwrap_or(i64::MAX)
+            gauge_value(known.tenants.values().filter(|seen| matches(seen)).count())
         };
         let metrics = &self.0.metrics;
         metrics.documents.set(count(|seen| seen.version.is_some()));

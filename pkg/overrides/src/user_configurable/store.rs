@@ -169,6 +169,15 @@ impl Store {
     }
 }
 
+/// Rejects a file or object that is longer than any that spanmill writes.
+fn check_length(length: u64) -> Result<(), StoreError> {
+    let limit = MAX_STORED_BYTES;
+    match length > limit as u64 {
+        true => Err(StoreError::TooLong { length, limit }),
+        false => Ok(()),
+    }
+}
+
 /// Runs blocking file access on a thread for blocking work.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,

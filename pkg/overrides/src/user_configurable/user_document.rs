@@ -1,13 +1,11 @@
 //! A tenant's own settings as a JSON document: parsing, merge patches and the stored format.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
 use settings::{Node, Place, Problem, Problems, Source};
-use telemetry::Expected;
 
 use crate::layer::{Layer, rename_aliases};
 use crate::layer_stack::visit_leaves;
@@ -49,6 +47,8 @@ pub struct UserDocument(Value);
 pub struct ChangedSetting {
     /// Dotted path.
     pub path: String,
+    /// The keys of the path, which may contain dots.
+    pub(crate) keys: Vec<String>,
     /// Previous value; `None` if it was not set.
     pub before: Option<Value>,
     /// New value; `None` if it is no longer set.
@@ -149,16 +149,12 @@ impl UserDocument {
             let (before, after) = (before.get(path), after.get(path));
             (before != after).then(|| ChangedSetting {
                 path: path.join("."),
+                keys: path.clone(),
                 before: before.cloned(),
                 after: after.cloned(),
             })
         };
         paths.into_iter().filter_map(change).collect()
-    }
-
-    /// Returns the paths of all settings in the document.
-    pub(crate) fn paths(&self) -> Vec<Vec<String>> {
-        settings_of(Some(self)).into_keys().collect()
     }
 
     /// Returns the names of the forwarders in the document.
@@ -182,21 +178,6 @@ impl UserDocument {
         problems.extend(self.layer().err().into_iter().flatten());
         problems.add_further(document_limits::check_request(&self.0));
         problems.or(()).map_err(UserOverridesError::Invalid)
-    }
-}
-
-impl fmt::Display for ChangedSetting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            path,
-            before,
-            after,
-        } = self;
-        let text = |value: &Option<Value>| match value {
-            Some(value) => value.to_string(),
-            None => "unset".to_owned(),
-        };
-        write!(f, "{path}: {} -> {}", text(before), text(after))
     }
 }
 
@@ -283,20 +264,17 @@ fn merge_patch(target: &mut Value, patch: Value) {
         *target = patch;
         return;
     };
-    if !target.is_object() {
-        *target = Value::Object(Map::new());
-    }
-    let Some(target) = target.as_object_mut().expected() else {
-        return;
+    let mut entries = match target.take() {
+        Value::Object(entries) => entries,
+        _ => Map::new(),
     };
     for (key, value) in patch {
         match value {
-            Value::Null => {
-                target.shift_remove(&key);
-            }
-            value => merge_patch(target.entry(key).or_insert(Value::Null), value),
+            Value::Null => _ = entries.shift_remove(&key),
+            value => merge_patch(entries.entry(key).or_insert(Value::Null), value),
         }
     }
+    *target = entries.into();
 }
 
 /// Removes entries that are null.

@@ -94,16 +94,12 @@ impl AdvertisedState {
             (CLUSTER_SEED, self.cluster_seed.clone()),
             (PROTOCOLS, protocols.to_string()),
         ]);
+        let digest = self.settings_digest.map(|digest| format!("{digest:016x}"));
         keys.extend(self.cluster_id.map(|id| (CLUSTER_ID, id.to_string())));
-        keys.extend(
-            self.settings_digest
-                .map(|digest| (SETTINGS, format!("{digest:016x}"))),
-        );
-        keys.extend(
-            member
-                .can_be_home
-                .then(|| (REPORT, self.report.to_string())),
-        );
+        keys.extend(digest.map(|digest| (SETTINGS, digest)));
+        if member.can_be_home {
+            keys.insert(REPORT, self.report.to_string());
+        }
         keys.extend(self.is_removed.then(|| (REMOVED, "true".to_owned())));
         keys
     }
@@ -126,19 +122,15 @@ impl AdvertisedState {
         let tokens = key(TOKEN_COUNT).and_then(|count| count.parse().ok());
         // Tokens cannot be derived without the seed.
         let tokens: u16 = seed.and(tokens).unwrap_or(0);
-        let protocols = key(PROTOCOLS)?.parse::<ProtocolVersions>().ok();
-        let is_compatible =
-            protocols.is_some_and(|versions| versions.common(ProtocolVersions::OURS).is_some());
-        let parsed = state.parse().unwrap_or(MemberState::Unknown);
+        let protocols = ProtocolVersions::parse(key(PROTOCOLS)?);
+        let is_compatible = protocols.is_some_and(ProtocolVersions::is_compatible);
+        let parsed = state.parse().ok().filter(|_| is_compatible);
         Some(Self {
             member: Member {
                 id: id.node.clone(),
                 incarnation: id.incarnation,
                 role,
-                state: match is_compatible {
-                    true => parsed,
-                    false => MemberState::Unknown,
-                },
+                state: parsed.unwrap_or(MemberState::Unknown),
                 zone: text(ZONE),
                 address,
                 token_seed: seed.unwrap_or_default(),

@@ -5,7 +5,6 @@
 //! learns why it cannot join: chitchat's message `BadCluster`, with a [`Trailer`].
 
 use std::collections::HashMap;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +37,6 @@ pub(super) struct EncryptedTransport {
     pub(super) keys: GossipKeys,
     /// A random number for this incarnation.
     pub(super) session: u64,
-    pub(super) clock: Clock,
     pub(super) shared: Arc<Shared>,
 }
 
@@ -53,7 +51,6 @@ struct EncryptedSocket {
     session: u64,
     /// The timestamp of the last datagram, if a rejection has to be sent to its sender.
     rejection_due: Option<u64>,
-    clock: Clock,
     shared: Arc<Shared>,
     buffer: Vec<u8>,
     logged: HashMap<FrameError, LogThrottle>,
@@ -68,7 +65,6 @@ impl Transport for EncryptedTransport {
             encoder: FrameEncoder::new(self.keys.clone(), self.session),
             decoder: FrameDecoder::new(self.keys.clone()),
             stale_decoder: FrameDecoder::new(self.keys.clone()),
-            clock: self.clock.clone(),
             shared: self.shared.clone(),
             session: self.session,
             rejection_due: None,
@@ -83,7 +79,7 @@ impl Socket for EncryptedSocket {
     /// Sends a message. Errors of the network are only logged: gossip repeats its messages, and
     /// chitchat would stop after an error.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        let now = self.clock.unix_millis().unsigned_abs();
+        let now = self.shared.clock.unix_millis().unsigned_abs();
         self.send_at(to, &message, now).await
     }
 
@@ -94,7 +90,8 @@ impl Socket for EncryptedSocket {
             let (length, from) = match self.socket.recv_from(&mut self.buffer).await {
                 Ok(received) => received,
                 Err(error) => {
-                    self.pause_after(&error).await;
+                    tracing::warn!(%error, "cannot receive gossip");
+                    tokio::time::sleep(READ_PAUSE).await;
                     continue;
                 }
             };
@@ -125,7 +122,7 @@ impl EncryptedSocket {
         let mut message = message.serialize_to_vec();
         let trailer = Trailer {
             cluster: self.shared.peers.lock().cluster_id(),
-            time_ms: self.clock.unix_millis(),
+            time_ms: self.shared.clock.unix_millis(),
         };
         trailer.append_to(&mut message);
         for datagram in self.encoder.encode(&message, header_ms)? {
@@ -145,7 +142,7 @@ impl EncryptedSocket {
     ) -> Result<Option<ChitchatMessage>, FrameError> {
         let datagram = self.buffer.get(..length).ok_or(FrameError::UnknownFormat)?;
         let (session, sent_ms) = session_and_time(datagram).ok_or(FrameError::UnknownFormat)?;
-        let now_ms = self.clock.unix_millis();
+        let now_ms = self.shared.clock.unix_millis();
         let decoded = self.decoder.decode(datagram, now_ms.unsigned_abs());
         if decoded == Err(FrameError::Stale)
             && let Ok(Some(bytes)) = self.stale_decoder.decode(datagram, sent_ms)
@@ -200,11 +197,6 @@ impl EncryptedSocket {
             let version = self.buffer.first().filter(|_| is_unknown);
             tracing::warn!(%from, %reason, version, suppressed, "gossip datagram rejected");
         }
-    }
-
-    async fn pause_after(&self, error: &io::Error) {
-        tracing::warn!(%error, "cannot receive gossip");
-        tokio::time::sleep(READ_PAUSE).await;
     }
 }
 

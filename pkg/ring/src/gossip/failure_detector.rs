@@ -5,7 +5,7 @@
 //! time until a dead node is noticed is known, and a node that is busy for a second does not count
 //! as dead.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -74,15 +74,14 @@ impl FailureDetector {
         }
         self.last_update = Some(now);
         let is_ignored = self.ignored_until.is_some_and(|until| now < until);
-        let mut known = BTreeSet::new();
+        let mut known = std::mem::take(&mut self.nodes);
         for (id, value) in heartbeats {
-            let new = Heartbeat {
+            let mut heartbeat = known.remove(&id).unwrap_or(Heartbeat {
                 value,
                 increases: 0,
                 first: now,
                 last: now,
-            };
-            let heartbeat = self.nodes.entry(id.clone()).or_insert(new);
+            });
             if value > heartbeat.value {
                 heartbeat.value = value;
                 if !is_ignored {
@@ -91,9 +90,8 @@ impl FailureDetector {
                     self.last_heard = Some(now);
                 }
             }
-            known.insert(id);
+            self.nodes.insert(id, heartbeat);
         }
-        self.nodes.retain(|id, _| known.contains(id));
     }
 
     /// Whether a node is alive.

@@ -17,7 +17,7 @@ use strum::{EnumCount, EnumIter, IntoStaticStr};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use self::reassembly::PartialMessages;
-use self::replay_protection::{Sessions, Window};
+use self::replay_protection::Sessions;
 
 mod reassembly;
 mod replay_protection;
@@ -184,13 +184,11 @@ impl FrameEncoder {
     /// [`MessageTooLong`] if it needs more than four datagrams.
     pub fn encode(&mut self, message: &[u8], now_ms: u64) -> Result<Vec<Vec<u8>>, MessageTooLong> {
         let parts = message.len().div_ceil(MAX_BODY).max(1);
-        let too_long = MessageTooLong {
-            length: message.len(),
-        };
-        let count = u8::try_from(parts).map_err(|_| too_long)?;
         if parts > MAX_PARTS {
-            return Err(too_long);
+            let length = message.len();
+            return Err(MessageTooLong { length });
         }
+        let count = parts as u8;
         if self.counter > u32::MAX - MAX_PARTS as u32 {
             // A nonce may be used only once, so a new session begins before the counter overflows.
             // Another sender is as unlikely to have its number as it was for this one.
@@ -220,24 +218,16 @@ impl FrameEncoder {
         };
         self.counter += 1;
         let head = header.to_bytes();
-        let mut encrypted = body.to_vec();
-        let tag = match key {
-            Some(GossipKey { key, .. }) => {
-                let additional = Aad::from(self.keys.additional_data(&head));
-                let tag =
-                    key.seal_in_place_separate_tag(header.nonce(), additional, &mut encrypted);
-                // Fails only for bodies of several gigabytes. Then the plain text must not be sent.
-                tag.map_or_else(
-                    |_| {
-                        encrypted.clear();
-                        Vec::new()
-                    },
-                    |tag| tag.as_ref().to_vec(),
-                )
-            }
-            None => self.keys.checksum(&head, body).to_vec(),
+        let Some(GossipKey { key, .. }) = key else {
+            return [&head[..], body, &self.keys.checksum(&head, body)].concat();
         };
-        [&head[..], &encrypted, &tag].concat()
+        let additional = Aad::from(self.keys.additional_data(&head));
+        let mut encrypted = body.to_vec();
+        match key.seal_in_place_append_tag(header.nonce(), additional, &mut encrypted) {
+            Ok(()) => [head, encrypted].concat(),
+            // Fails only for bodies of several gigabytes. Then the plain text must not be sent.
+            Err(_) => head,
+        }
     }
 }
 
@@ -260,13 +250,10 @@ impl FrameDecoder {
     ///
     /// [`FrameError`] if the datagram is rejected.
     pub fn decode(&mut self, datagram: &[u8], now_ms: u64) -> Result<Option<Vec<u8>>, FrameError> {
-        let (head, rest) = datagram
-            .split_first_chunk::<HEADER>()
-            .ok_or(FrameError::UnknownFormat)?;
-        let header = Header::read(head).ok_or(FrameError::UnknownFormat)?;
-        let (body, tag) = rest
-            .split_last_chunk::<TAG>()
-            .ok_or(FrameError::UnknownFormat)?;
+        let unknown = FrameError::UnknownFormat;
+        let (head, rest) = datagram.split_first_chunk::<HEADER>().ok_or(unknown)?;
+        let header = Header::read(head).ok_or(unknown)?;
+        let (body, tag) = rest.split_last_chunk::<TAG>().ok_or(unknown)?;
         if header.label_hash != self.keys.label_hash {
             return Err(FrameError::OtherCluster);
         }
@@ -274,9 +261,10 @@ impl FrameDecoder {
             (false, false) => return Err(FrameError::NotEncrypted),
             (true, true) => return Err(FrameError::UnknownKey),
             (false, true) => {
-                let window = self.sessions.window(header.session);
-                self.check_tag(head, body, tag)?;
-                check_window(window, header.counter)?;
+                if self.keys.checksum(head, body) != *tag {
+                    return Err(FrameError::Forged);
+                }
+                self.check_window(&header)?;
                 body.to_vec()
             }
             (true, false) => {
@@ -284,7 +272,7 @@ impl FrameDecoder {
                 if header.time_ms.abs_diff(now_ms) > MAX_SKEW_MS {
                     return Err(FrameError::Stale);
                 }
-                check_window(self.sessions.window(header.session), header.counter)?;
+                self.check_window(&header)?;
                 let additional = Aad::from(self.keys.additional_data(head));
                 let mut encrypted = rest.to_vec();
                 let decrypted = key
@@ -298,10 +286,10 @@ impl FrameDecoder {
         Ok(self.parts.add(&header, body))
     }
 
-    fn check_tag(&self, head: &[u8], body: &[u8], tag: &[u8; TAG]) -> Result<(), FrameError> {
-        match self.keys.checksum(head, body) == *tag {
+    fn check_window(&self, header: &Header) -> Result<(), FrameError> {
+        match self.sessions.window(header.session).is_new(header.counter) {
             true => Ok(()),
-            false => Err(FrameError::Forged),
+            false => Err(FrameError::Replayed),
         }
     }
 }
@@ -310,13 +298,6 @@ impl FrameDecoder {
 pub(super) fn session_and_time(datagram: &[u8]) -> Option<(u64, u64)> {
     let header = Header::read(datagram.first_chunk()?)?;
     Some((header.session, header.time_ms))
-}
-
-fn check_window(window: Window, counter: u32) -> Result<(), FrameError> {
-    match window.is_new(counter) {
-        true => Ok(()),
-        false => Err(FrameError::Replayed),
-    }
 }
 
 impl Header {

@@ -96,11 +96,8 @@ impl Shared {
                 && status.settings_digest.is_some_and(|digest| digest != own)
         };
         let differing = members.iter().filter(differs).map(|status| {
-            let id = &status.member.id;
-            (
-                id.clone(),
-                settings.differing.get(id).copied().unwrap_or(now),
-            )
+            let since = settings.differing.get(&status.member.id).copied();
+            (status.member.id.clone(), since.unwrap_or(now))
         });
         settings.differing = differing.collect();
         let lasting = settings
@@ -123,27 +120,22 @@ impl Shared {
     /// Logs each member with which this node cannot work together: with another cluster seed, or
     /// without a common protocol version.
     pub(super) fn log_incompatible(&self, members: &[MemberStatus]) {
-        let has_other_seed =
-            |status: &&MemberStatus| status.member.is_alive && !status.has_our_cluster_seed;
-        for status in members.iter().filter(has_other_seed) {
-            let id = &status.member.id;
-            if self.own.lock().logged_seeds.insert(id.clone()) {
+        for status in members.iter().filter(|status| status.member.is_alive) {
+            let (member, id) = (&status.member, &status.member.id);
+            if !status.has_our_cluster_seed && self.own.lock().logged_seeds.insert(id.clone()) {
                 tracing::error!(
                     %id,
                     "a member has another metrics_generator.ring.cluster_seed; spans of the same trace may go to \
                      different generators"
                 );
             }
-        }
-        let is_compatible =
-            |versions: ProtocolVersions| versions.common(ProtocolVersions::OURS).is_some();
-        for status in members.iter().filter(|status| status.member.is_alive) {
-            let member = &status.member;
-            if !status.protocols.is_some_and(is_compatible)
-                && self.own.lock().logged_protocols.insert(member.id.clone())
+            if !status
+                .protocols
+                .is_some_and(ProtocolVersions::is_compatible)
+                && self.own.lock().logged_protocols.insert(id.clone())
             {
                 tracing::error!(
-                    id = %member.id,
+                    %id,
                     version = %member.version,
                     speaks = status.protocols.map(|versions| versions.to_string()),
                     ours = %ProtocolVersions::OURS,

@@ -53,7 +53,7 @@ fn desired_generators_are_those_that_would_be_loaded_to_seven_tenths() {
 fn members_agree_on_the_latest_protocol_that_all_of_them_speak() {
     let speaks = |protocols: &str, is_alive| {
         let mut status = generator(MemberState::Active, 0.0);
-        status.protocols = protocols.parse().ok();
+        status.protocols = ProtocolVersions::parse(protocols);
         status.member.is_alive = is_alive;
         status
     };

@@ -15,7 +15,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chitchat::transport::UdpTransport;
 use chitchat::{ChitchatConfig, ChitchatId, spawn_chitchat};
-use lifecycle::{Shutdown, TaskGroup};
+use lifecycle::TaskGroup;
 use model::Clock;
 use parking_lot::Mutex;
 use rand::Rng as _;
@@ -135,19 +135,16 @@ impl Plan {
             .unwrap();
         let (settings, clock) = (config.settings().unwrap(), Clock::system());
         let of_ring = RingMetrics::register(&mut metrics);
-        let (tasks, shutdown) = (TaskGroup::new(), Shutdown::new());
+        let tasks = TaskGroup::new();
         let ring = runtime.block_on(async {
             let Some(address) = name else {
-                let started = Ring::start(settings, identity, clock, of_ring, &tasks, shutdown);
+                let started = Ring::start(settings, identity, clock, of_ring, &tasks);
                 return started.await.unwrap();
             };
             let socket = tokio::net::UdpSocket::bind(settings.bind).await.unwrap();
             let bound = socket.local_addr().unwrap();
             let socket = Arc::new(Named { socket, address });
-            Ring::with_socket(
-                socket, bound, settings, identity, clock, of_ring, &tasks, shutdown,
-            )
-            .await
+            Ring::with_socket(socket, bound, settings, identity, clock, of_ring, &tasks).await
         });
         Node {
             ring,
@@ -497,7 +494,6 @@ async fn error_for_a_port_in_use_names_the_setting() {
         Clock::system(),
         RingMetrics::default(),
         &tasks,
-        Shutdown::new(),
     );
     let want =
         format!("cannot receive gossip at {address}/UDP, check memberlist.bind_addr and bind_port");

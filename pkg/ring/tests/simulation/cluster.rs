@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use lifecycle::{Shutdown, TaskGroup};
+use lifecycle::TaskGroup;
 use settings::Secret;
 use spanmill_ring::{
     Identity, Member, MemberState, MemberlistConfig, Ring, RingMetrics, Role, placement_hash,
@@ -49,7 +49,6 @@ pub(crate) struct Node {
 struct Process {
     ring: Ring,
     is_dead: Arc<AtomicBool>,
-    shutdown: Shutdown,
     /// The state that the simulation set.
     state: MemberState,
     started: Instant,
@@ -129,7 +128,7 @@ impl Cluster {
             cluster_seed: "seed".to_owned(),
         };
         let is_dead = Arc::new(AtomicBool::new(false));
-        let (tasks, shutdown) = (TaskGroup::new(), Shutdown::new());
+        let tasks = TaskGroup::new();
         let ring = Ring::with_socket(
             world.open_socket(address, &is_dead),
             address,
@@ -138,14 +137,12 @@ impl Cluster {
             world.clock.clone(),
             RingMetrics::register(&mut telemetry::new_metrics_registry()),
             &tasks,
-            shutdown.clone(),
         );
         let ring = ring.await;
         ring.set_state(MemberState::Active);
         node.process = Some(Process {
             ring,
             is_dead,
-            shutdown,
             state: MemberState::Active,
             started: Instant::now(),
         });
@@ -181,7 +178,8 @@ impl Cluster {
             }
             process.is_dead.store(true, Ordering::SeqCst);
             self.world.close_socket(node.address());
-            process.shutdown.trigger();
+            // Ends its tasks. Nobody hears the announcement, because the socket is closed.
+            TaskGroup::new().spawn("crash", async move { process.ring.leave().await });
         }
     }
 

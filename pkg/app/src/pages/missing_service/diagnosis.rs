@@ -143,18 +143,12 @@ fn similar<'a>(name: &str, known: impl Iterator<Item = &'a String>) -> Vec<Strin
     known.sort_unstable();
     known.dedup();
     known.retain(|other| *other != name && !other.is_empty());
-    let mut similar = Vec::from_iter(settings::closest_name(name, &known));
+    let closest = settings::closest_name(name, &known);
     let folded = name.to_lowercase();
-    let contains = |other: &&str| {
-        let other = other.to_lowercase();
-        other.contains(&folded) || folded.contains(&other)
-    };
-    similar.extend(known.iter().copied().filter(contains));
-    let mut names: Vec<String> = Vec::new();
-    for name in similar {
-        if names.len() < MAX_SIMILAR && !names.iter().any(|known| known == name) {
-            names.push(name.to_owned());
-        }
-    }
-    names
+    known.retain(|other| {
+        let lower = other.to_lowercase();
+        Some(*other) != closest && (lower.contains(&folded) || folded.contains(&lower))
+    });
+    let similar = closest.into_iter().chain(known);
+    similar.take(MAX_SIMILAR).map(str::to_owned).collect()
 }

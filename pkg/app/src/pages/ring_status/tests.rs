@@ -3,7 +3,7 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use axum::http::header::CONTENT_TYPE;
-use lifecycle::{Shutdown, TaskGroup};
+use lifecycle::TaskGroup;
 use model::Clock;
 use ring::{Identity, MemberState, MemberlistConfig, RingMetrics, Role};
 use tower::ServiceExt as _;
@@ -33,7 +33,6 @@ async fn node() -> Ring {
         Clock::system(),
         RingMetrics::default(),
         &TaskGroup::new(),
-        Shutdown::new(),
     )
     .await
     .unwrap();

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use generator::Survey;
@@ -119,8 +118,8 @@ impl Tenants {
         let cluster = self.cluster_of(query.scope);
         let (mut enable, mut missing) = (None, Vec::new());
         if let Some(request) = query.trial(&tenant).map_err(Rejection::bad_request)? {
-            let (estimate, without) = self.estimate_processor(cluster, &request, limit).await;
-            (enable, missing) = (Some(estimate?), without);
+            let (estimate, without) = self.estimate_processor(cluster, &request, limit).await?;
+            (enable, missing) = (Some(estimate), without);
         }
         let request = SurveyRequest {
             tenant: tenant.to_string(),
@@ -143,7 +142,7 @@ impl Tenants {
             })
         });
         // There is no result only after a panic, which is logged.
-        let failed = |_| Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "the survey has failed");
+        let failed = |_| Rejection::internal("the survey has failed");
         answered.await.map_err(failed)?
     }
 

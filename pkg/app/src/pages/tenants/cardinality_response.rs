@@ -102,20 +102,12 @@ pub(super) fn without(survey: &Survey) -> DropLabelsEstimate {
 }
 
 /// Returns the series that a processor would add, if that follows from existing series.
-pub(super) fn known_estimate(processor: Processor, added: &AddedSeries) -> EnableProcessorEstimate {
-    let series = added.label_sets * series_of(&added.metrics);
-    EnableProcessorEstimate {
-        processor: processor.to_string(),
-        series,
+pub(super) fn known_family(added: &AddedSeries) -> FamilyCardinality {
+    FamilyCardinality {
+        metrics: described(&added.metrics, added.label_sets),
         label_sets: added.label_sets,
-        known: true,
-        trial: None,
-        families: vec![FamilyCardinality {
-            metrics: described(&added.metrics, added.label_sets),
-            label_sets: added.label_sets,
-            series,
-            ..FamilyCardinality::default()
-        }],
+        series: added.label_sets * series_of(&added.metrics),
+        ..FamilyCardinality::default()
     }
 }
 

@@ -36,22 +36,14 @@ pub(super) struct MergedTenant {
 impl MergedTenant {
     /// Adds the status on one node.
     pub(super) fn add(&mut self, node: &Arc<str>, part: NodeTenantStatus) {
-        let NodeTenantStatus {
-            status: mut other,
-            has_series,
-            is_helper,
-        } = part;
+        let (mut other, has_series, is_helper) = (part.status, part.has_series, part.is_helper);
         let share = TenantNode {
             node: node.to_string(),
             is_helper,
             series: other.series.active,
             spans_per_second: other.spans.per_second,
         };
-        other.nodes = if has_series || is_helper {
-            vec![share]
-        } else {
-            Vec::new()
-        };
+        other.nodes = Vec::from_iter((has_series || is_helper).then_some(share));
         let Some(sum) = &mut self.status else {
             self.status = Some(other);
             self.has_series = has_series;

@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fmt;
 
 use api::tenants::TenantsResponse;
 use model::TenantId;
@@ -24,17 +23,8 @@ pub(super) enum Sort {
     Discards,
 }
 
-/// A tenant in the list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct ListEntry {
-    /// Sort key; the highest comes first.
-    key: u64,
-    tenant: TenantId,
-}
-
-/// The position after which a page begins. The tenant at this position may no longer exist.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct PageStart(Option<(u64, String)>);
+/// The position of a tenant in the list: its sort key, the highest first, and its id.
+type Position = (Reverse<u64>, String);
 
 impl Sort {
     /// The accepted values, for error messages.
@@ -49,59 +39,28 @@ impl Sort {
     }
 }
 
-/// Sorts tenants by key, highest first.
-fn sorted(keys: BTreeMap<TenantId, u64>) -> Vec<ListEntry> {
-    let places = keys.into_iter();
-    let mut places: Vec<_> = places
-        .map(|(tenant, key)| ListEntry { key, tenant })
-        .collect();
-    // The tenants are already sorted by name, and this sort is stable.
-    places.sort_by_key(|place| Reverse(place.key));
-    places
-}
-
-impl PageStart {
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        if text.is_empty() {
-            return Some(Self(None));
-        }
-        let (key, tenant) = text.split_once(':')?;
-        Some(Self(Some((key.parse().ok()?, tenant.to_owned()))))
-    }
-
-    /// Returns whether an entry comes after this position.
-    fn is_before(&self, place: &ListEntry) -> bool {
-        self.0.as_ref().is_none_or(|(key, tenant)| {
-            let after = (Reverse(*key), tenant.as_str());
-            (Reverse(place.key), place.tenant.as_str()) > after
-        })
-    }
-}
-
-impl fmt::Display for ListEntry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Tenant ids contain no colon, so this can be parsed.
-        write!(f, "{}:{}", self.key, self.tenant)
-    }
+/// Parses the position after which a page begins. The tenant at this position may no longer exist.
+pub(super) fn parse_position(text: &str) -> Option<Position> {
+    let (key, tenant) = text.split_once(':')?;
+    Some((Reverse(key.parse().ok()?), tenant.to_owned()))
 }
 
 /// Selects a page of tenants by their sort keys. Returns the response without their status, and their ids.
 pub(super) fn select_page(
     keys: BTreeMap<TenantId, u64>,
-    after: &PageStart,
+    after: Option<&Position>,
     limit: usize,
 ) -> (TenantsResponse, Vec<String>) {
-    let total = keys.len() as u64;
-    let mut page = sorted(keys)
-        .into_iter()
-        .skip_while(|entry| !after.is_before(entry));
-    let tenants: Vec<_> = page.by_ref().take(limit).collect();
-    let next = tenants.last().filter(|_| page.next().is_some());
+    let positions = keys.iter().map(|(id, key)| (Reverse(*key), id.to_string()));
+    let mut page: Vec<Position> = positions.filter(|it| Some(it) > after).collect();
+    page.sort_unstable();
+    let has_more = page.len() > limit;
+    page.truncate(limit);
+    let next = page.last().filter(|_| has_more);
     let response = TenantsResponse {
-        total,
-        next: next.map(|entry| entry.to_string()),
+        total: keys.len() as u64,
+        next: next.map(|(Reverse(key), tenant)| format!("{key}:{tenant}")),
         ..TenantsResponse::default()
     };
-    let names = tenants.iter().map(|entry| entry.tenant.to_string());
-    (response, names.collect())
+    (response, page.into_iter().map(|(_, id)| id).collect())
 }

@@ -61,7 +61,6 @@ struct TrialResults {
     survey: Option<Survey>,
     /// The first rejection by a node that knows the tenant.
     rejection: Option<Rejection>,
-    missing: Vec<MissingNode>,
 }
 
 impl TrialRequest {
@@ -86,14 +85,14 @@ impl Tenants {
         estimate.unwrap_or_else(NodeEstimate::Refused)
     }
 
-    /// Estimates the series on this node or on all nodes of a cluster. Cancel-safe: trials end if
-    /// this is canceled.
+    /// Estimates the series on this node or on all nodes of a cluster. Also returns the nodes that the
+    /// estimate does not include. Cancel-safe: trials end if this is canceled.
     pub(super) async fn estimate_processor(
         &self,
         cluster: Option<&Cluster>,
         request: &TrialRequest,
         limit: usize,
-    ) -> (Result<EnableProcessorEstimate, Rejection>, Vec<MissingNode>) {
+    ) -> Result<(EnableProcessorEstimate, Vec<MissingNode>), Rejection> {
         let within = request.duration().saturating_add(NODE_TIMEOUT);
         let theirs = ask_others(cluster, NodeMethod::Trial, request, within);
         let (ours, mut estimates) = tokio::join!(self.local_estimate(request.clone()), theirs);
@@ -104,11 +103,8 @@ impl Tenants {
             estimates.insert(0, NodeResponse { node, response });
         }
         let processor = request.processor;
-        let summed =
-            spawn_blocking(move || TrialResults::merge(estimates).finish(processor, limit));
-        summed
-            .await
-            .unwrap_or_else(|_| (Err(panicked()), Vec::new()))
+        let merge = move || TrialResults::merge(estimates, processor, limit);
+        spawn_blocking(merge).await.map_err(|_| panicked())?
     }
 
     async fn run_here(&self, request: &TrialRequest) -> Result<NodeEstimate, Rejection> {
@@ -158,11 +154,16 @@ async fn finish(trial: Trial, duration: Duration) -> Result<NodeEstimate, Reject
 }
 
 impl TrialResults {
-    /// Merges the results of several nodes. Takes some milliseconds.
-    fn merge(estimates: Vec<NodeResponse<NodeEstimate>>) -> Self {
+    /// Merges the results of several nodes. Also returns the nodes that the estimate does not
+    /// include. Takes some milliseconds.
+    fn merge(
+        estimates: Vec<NodeResponse<NodeEstimate>>,
+        processor: Processor,
+        limit: usize,
+    ) -> Result<(EnableProcessorEstimate, Vec<MissingNode>), Rejection> {
         let mut sum = Self::default();
-        sum.missing = merge_responses(estimates, |_, estimate| sum.add(estimate));
-        sum
+        let missing = merge_responses(estimates, |_, estimate| sum.add(estimate));
+        Ok((sum.finish(processor, limit)?, missing))
     }
 
     fn add(&mut self, estimate: NodeEstimate) -> Result<(), String> {
@@ -202,19 +203,17 @@ impl TrialResults {
         Ok(())
     }
 
-    /// Returns the estimate, and the nodes that it does not include.
     fn finish(
         self,
         processor: Processor,
         limit: usize,
-    ) -> (Result<EnableProcessorEstimate, Rejection>, Vec<MissingNode>) {
+    ) -> Result<EnableProcessorEstimate, Rejection> {
         let mut response = match (self.trial, &self.survey) {
             (Some(trial), Some(survey)) => {
                 cardinality_response::trial_estimate(processor, survey, trial, limit)
             }
             _ if self.known.is_empty() => {
-                let rejection = self.rejection.unwrap_or_else(Rejection::unknown_tenant);
-                return (Err(rejection), self.missing);
+                return Err(self.rejection.unwrap_or_else(Rejection::unknown_tenant));
             }
             _ => EnableProcessorEstimate {
                 processor: processor.to_string(),
@@ -223,18 +222,18 @@ impl TrialResults {
             },
         };
         for known in &self.known {
-            let known = cardinality_response::known_estimate(processor, known);
-            response.series += known.series;
-            response.label_sets += known.label_sets;
-            response.families.extend(known.families);
+            let family = cardinality_response::known_family(known);
+            response.series += family.series;
+            response.label_sets += family.label_sets;
+            response.families.push(family);
         }
-        (Ok(response), self.missing)
+        Ok(response)
     }
 }
 
 /// Returns the rejection after a panic, which is logged.
 fn panicked() -> Rejection {
-    Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "the trial has failed")
+    Rejection::internal("the trial has failed")
 }
 
 impl From<ProcessorEstimateError> for Rejection {
@@ -299,8 +298,7 @@ mod tests {
             response("g6", Ok(tried(5))),
             response("g7", Ok(tried(6))),
         ];
-        let (response, missing) = TrialResults::merge(estimates).finish(Processor::HostInfo, 20);
-        let response = response.unwrap();
+        let (response, missing) = TrialResults::merge(estimates, Processor::HostInfo, 20).unwrap();
         assert_eq!((response.label_sets, response.series), (5, 25));
         assert!(!response.known);
         let trial = TrialSummary {
@@ -341,7 +339,7 @@ mod tests {
                 400,
             ),
         ] {
-            let (response, _) = TrialResults::merge(estimates).finish(Processor::HostInfo, 20);
+            let response = TrialResults::merge(estimates, Processor::HostInfo, 20);
             assert_eq!(response.unwrap_err().status, want);
         }
     }

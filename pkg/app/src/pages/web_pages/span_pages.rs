@@ -152,14 +152,8 @@ impl Period {
 
 fn nanoseconds(name: &'static str, text: &str) -> Result<u64, QueryError> {
     let duration = settings::duration::parse(text).unwrap_or(Duration::ZERO);
-    match u64::try_from(duration.as_nanos()) {
-        Ok(nanoseconds @ 1..) => Ok(nanoseconds),
-        _ => {
-            let problem =
-                format!("{text:?} is not accepted; expected a duration such as 30s or 15m");
-            Err(QueryError::parameter(name, problem))
-        }
-    }
+    let nanoseconds = u64::try_from(duration.as_nanos()).ok().filter(|ns| *ns > 0);
+    nanoseconds.ok_or_else(|| QueryError::not_accepted(name, text, "a duration such as 30s or 15m"))
 }
 
 /// `/query`.

@@ -104,11 +104,7 @@ pub(super) async fn choice(ui: &Ui, request: &Parts, next: &str) -> Response {
                 ..ListQuery::default()
             };
             let listed = tenants.list_tenants(query).await.unwrap_or_default();
-            listed
-                .tenants
-                .into_iter()
-                .map(|tenant| tenant.tenant)
-                .collect()
+            listed.tenants.into_iter().map(|it| it.tenant).collect()
         }
         (_, None) => Vec::new(),
     };

@@ -11,6 +11,7 @@ use tonic::Status;
 
 use super::super::TraceqlApi;
 use super::super::error::QueryError;
+use super::super::metrics_routes::summary_question;
 use super::super::parameters::Parameters;
 use super::super::questions::{MetricsQuestion, Times};
 use super::super::span_queries::incomplete;
@@ -33,10 +34,8 @@ impl TraceqlApi {
     }
 
     async fn call_generator(&self, parts: &Parts, request: Bytes) -> Result<Bytes, Status> {
-        let tenant = self
-            .tenancy
-            .tenant(&parts.headers)
-            .map_err(|error| error.grpc_status())?;
+        let tenant = self.tenancy.tenant(&parts.headers);
+        let tenant = tenant.map_err(QueryError::from)?;
         match parts.uri.path() {
             QUERY_RANGE => encode(self.intermediate_series(tenant, decode(request)?).await),
             GET_METRICS => encode(self.latencies(tenant, decode(request)?).await),
@@ -96,9 +95,7 @@ impl TraceqlApi {
             start: request.start,
             end: request.end,
         });
-        let question = self
-            .request(vec![tenant.clone()], parameters)
-            .summary_question()?;
+        let question = summary_question(&self.queries, &parameters)?;
         let answer = self.queries.ask_here(tenant, &question).await?;
         let groups = answer.part.finish(&answer.plan);
         Ok(tempopb::SpanMetricsResponse {

@@ -68,11 +68,9 @@ fn any_value(value: &Value) -> AnyValue {
         Value::Array(values) => ProtoValue::ArrayValue(ArrayValue {
             values: values.iter().map(any_value).collect(),
         }),
-        Value::Duration(nanoseconds) => {
-            ProtoValue::StringValue(traceql::value::format_duration(*nanoseconds))
+        Value::Duration(_) | Value::Status(_) | Value::Kind(_) => {
+            return any_value(&value.to_label());
         }
-        Value::Status(status) => ProtoValue::StringValue(status.to_string()),
-        Value::Kind(kind) => ProtoValue::StringValue(kind.to_string()),
     };
     AnyValue { value: Some(value) }
 }
@@ -156,52 +154,35 @@ fn typed_labels(by: &[String], values: &[Value]) -> Vec<tempopb::KeyValue> {
 
 /// Returns a value with Tempo's number of its type.
 pub(crate) fn static_value(value: &Value) -> tempopb::TraceQlStatic {
-    let of_type = |type_number| tempopb::TraceQlStatic {
-        r#type: type_number,
-        ..tempopb::TraceQlStatic::default()
-    };
+    let mut message = tempopb::TraceQlStatic::default();
     match value {
-        Value::Nil | Value::Array(_) => of_type(0),
-        Value::Int(n) => tempopb::TraceQlStatic {
-            n: *n,
-            ..of_type(3)
-        },
-        Value::Float(f) => tempopb::TraceQlStatic {
-            f: *f,
-            ..of_type(4)
-        },
-        Value::String(text) => tempopb::TraceQlStatic {
-            s: text.to_string(),
-            ..of_type(5)
-        },
-        Value::Bool(b) => tempopb::TraceQlStatic {
-            b: *b,
-            ..of_type(6)
-        },
-        Value::Duration(nanoseconds) => tempopb::TraceQlStatic {
-            d: nanoseconds.cast_unsigned(),
-            ..of_type(11)
-        },
-        Value::Status(status) => tempopb::TraceQlStatic {
-            status: match status {
+        Value::Nil | Value::Array(_) => {}
+        Value::Int(number) => (message.r#type, message.n) = (3, *number),
+        Value::Float(number) => (message.r#type, message.f) = (4, *number),
+        Value::String(text) => (message.r#type, message.s) = (5, text.to_string()),
+        Value::Bool(value) => (message.r#type, message.b) = (6, *value),
+        Value::Duration(ns) => (message.r#type, message.d) = (11, ns.cast_unsigned()),
+        Value::Status(status) => {
+            message.r#type = 12;
+            message.status = match status {
                 Status::Error => 0,
                 Status::Ok => 1,
                 Status::Unset => 2,
-            },
-            ..of_type(12)
-        },
-        Value::Kind(kind) => tempopb::TraceQlStatic {
-            kind: match kind {
+            };
+        }
+        Value::Kind(kind) => {
+            message.r#type = 13;
+            message.kind = match kind {
                 Kind::Unspecified => 0,
                 Kind::Internal => 1,
                 Kind::Client => 2,
                 Kind::Server => 3,
                 Kind::Producer => 4,
                 Kind::Consumer => 5,
-            },
-            ..of_type(13)
-        },
+            };
+        }
     }
+    message
 }
 
 fn saturate(number: u64) -> u32 {

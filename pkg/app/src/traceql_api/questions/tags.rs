@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use serde::{Deserialize, Serialize};
-use span_store::{QueryError as ReadError, QueryOutcome, QueryRunner, QueryScope};
+use span_store::{QueryOutcome, QueryRunner, QueryScope};
 use traceql::Value;
 use traceql::ast::{Attribute, Body, Expr, Field, Query, SpansetExpr};
 use traceql::limits::MalformedPart;
 
-use super::{AnyQuestion, Question, Times};
+use super::{AnyQuestion, Question, Read, Times};
 use crate::traceql_api::error::QueryError;
 use crate::traceql_api::to_json;
 
@@ -69,11 +69,7 @@ impl Question for TagNamesQuestion {
         TagNames::new()
     }
 
-    fn read(
-        (): &(),
-        runner: &QueryRunner,
-        scope: &QueryScope,
-    ) -> Result<QueryOutcome<TagNames>, ReadError> {
+    fn read((): &(), runner: &QueryRunner, scope: &QueryScope) -> Read<TagNames> {
         let outcome = runner.attribute_names(scope)?;
         let mut part = TagNames::new();
         for (scope, name) in outcome.part {
@@ -129,11 +125,7 @@ impl Question for TagValuesQuestion {
         BTreeSet::new()
     }
 
-    fn read(
-        plan: &TagValuesPlan,
-        runner: &QueryRunner,
-        scope: &QueryScope,
-    ) -> Result<QueryOutcome<BTreeSet<TagValue>>, ReadError> {
+    fn read(plan: &TagValuesPlan, runner: &QueryRunner, scope: &QueryScope) -> Read<Self::Part> {
         let filter = plan.filter.as_ref();
         let outcome = runner.attribute_values(&plan.field, filter, MAX_TAG_VALUES, scope)?;
         Ok(QueryOutcome {

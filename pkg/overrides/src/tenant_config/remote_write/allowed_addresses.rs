@@ -152,6 +152,12 @@ fn kind_of_v6(address: Ipv6Addr) -> Option<AddressKind> {
     }
 }
 
+/// Parses a range or a single address.
+pub(super) fn parse_range(text: &str) -> Option<IpNet> {
+    let single = || text.parse::<IpAddr>().ok().map(IpNet::from);
+    text.parse().ok().or_else(single)
+}
+
 impl FromStr for AllowedAddress {
     type Err = String;
 
@@ -159,10 +165,7 @@ impl FromStr for AllowedAddress {
         if let Ok(kind) = text.parse() {
             return Ok(Self::Kind(kind));
         }
-        let range = text
-            .parse::<IpNet>()
-            .or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        if let Ok(range) = range {
+        if let Some(range) = parse_range(text) {
             return Ok(Self::Range(range.trunc()));
         }
         match url::Host::parse(text) {

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use url::{Host, Url};
 
+use super::allowed_addresses::parse_range;
+
 /// The hosts that are reached without a proxy, parsed from `no_proxy`.
 ///
 /// See `http_config` in
@@ -51,15 +53,9 @@ impl NoProxy {
 /// Such requests always bypass the proxy, as with Go's HTTP client: the proxy would look for the
 /// receiver on its own host.
 pub fn is_loopback(url: &Url) -> bool {
-    match url.host() {
-        Some(Host::Ipv4(address)) => address.is_loopback(),
-        Some(Host::Ipv6(address)) => address.to_canonical().is_loopback(),
-        Some(Host::Domain(name)) => {
-            let name = name.trim_end_matches('.');
-            name == "localhost" || name.ends_with(".localhost")
-        }
-        None => false,
-    }
+    let name = url.domain().unwrap_or_default().trim_end_matches('.');
+    let is_local = ip_address(url).is_some_and(|address| address.to_canonical().is_loopback());
+    is_local || name == "localhost" || name.ends_with(".localhost")
 }
 
 impl NoProxyEntry {
@@ -71,13 +67,9 @@ impl NoProxyEntry {
         if let Some(range) = range(item) {
             return any_port(Hosts::Range(range));
         }
-        let (host, port) = match item.rsplit_once(':') {
-            Some((host, port)) => match port.parse() {
-                Ok(port) => (host, Some(port)),
-                Err(_) => (item, None),
-            },
-            None => (item, None),
-        };
+        let split = item.rsplit_once(':');
+        let split = split.and_then(|(host, port)| Some((host, Some(port.parse().ok()?))));
+        let (host, port) = split.unwrap_or((item, None));
         let hosts = match (
             range(host),
             host.strip_prefix("*.").or(host.strip_prefix('.')),
@@ -96,11 +88,7 @@ impl NoProxyEntry {
         let name = url.host_str().unwrap_or_default().trim_end_matches('.');
         match &self.hosts {
             Hosts::Any => true,
-            Hosts::Range(range) => match url.host() {
-                Some(Host::Ipv4(address)) => range.contains(&IpAddr::V4(address)),
-                Some(Host::Ipv6(address)) => range.contains(&IpAddr::V6(address)),
-                Some(Host::Domain(_)) | None => false,
-            },
+            Hosts::Range(range) => ip_address(url).is_some_and(|address| range.contains(&address)),
             Hosts::Name(host) => {
                 name == host
                     || name
@@ -112,15 +100,19 @@ impl NoProxyEntry {
     }
 }
 
+/// Returns the host of a URL if it is an IP address.
+pub(super) fn ip_address(url: &Url) -> Option<IpAddr> {
+    match url.host()? {
+        Host::Ipv4(address) => Some(address.into()),
+        Host::Ipv6(address) => Some(address.into()),
+        Host::Domain(_) => None,
+    }
+}
+
 /// Parses a range or a single address, optionally in brackets.
 fn range(text: &str) -> Option<IpNet> {
-    let text = text
-        .strip_prefix('[')
-        .and_then(|text| text.strip_suffix(']'))
-        .unwrap_or(text);
-    text.parse::<IpNet>()
-        .or_else(|_| text.parse::<IpAddr>().map(IpNet::from))
-        .ok()
+    let inner = text.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+    parse_range(inner.unwrap_or(text))
 }
 
 #[cfg(test)]

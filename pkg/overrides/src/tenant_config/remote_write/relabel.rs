@@ -91,11 +91,7 @@ impl RelabelConfig {
     /// A text that names the invalid part of the rule.
     pub fn compile(&self) -> Result<Regex, String> {
         self.check()?;
-        Regex::new(&format!("^(?s:{})$", self.regex)).map_err(|error| {
-            let error = error.to_string();
-            let reason = error.lines().last().unwrap_or_default().trim();
-            format!("regex: {}", reason.trim_start_matches("error: "))
-        })
+        compile_regex(&format!("^(?s:{})$", self.regex)).map_err(|why| format!("regex: {why}"))
     }
 
     /// Checks the combination of settings, as documented for `relabel_config` in
@@ -105,12 +101,23 @@ impl RelabelConfig {
         let plain_target = is_label_name(&self.target_label);
         // A target label with group references can only be checked when the rule is applied.
         let template = self.action == Action::Replace && self.target_label.contains('$');
+        // In `used`, the settings that the action ignores have their defaults.
+        let uses_only = |used: Self, problem: &str| {
+            let action = self.action;
+            match *self == (Self { action, ..used }) {
+                true => Ok(()),
+                false => Err(problem.to_owned()),
+            }
+        };
         match self.action {
             Action::Keep | Action::Drop => Ok(()),
-            Action::LabelDrop | Action::LabelKeep => self.uses_only(Self {
-                regex: self.regex.clone(),
-                ..Self::default()
-            }),
+            Action::LabelDrop | Action::LabelKeep => uses_only(
+                Self {
+                    regex: self.regex.clone(),
+                    ..Self::default()
+                },
+                "labeldrop and labelkeep use nothing but regex",
+            ),
             Action::LabelMap if is_name_template(&self.replacement) => Ok(()),
             Action::LabelMap => Err(format!(
                 "replacement: {:?} gives no label name",
@@ -124,36 +131,32 @@ impl RelabelConfig {
                 Err("modulus: hashmod needs one of at least 1".to_owned())
             }
             Action::Replace | Action::HashMod => Ok(()),
-            Action::Lowercase | Action::Uppercase => self.uses_only(Self {
-                replacement: DEFAULT_REPLACEMENT.to_owned(),
-                ..self.clone()
-            }),
-            Action::KeepEqual | Action::DropEqual => self.uses_only(Self {
-                source_labels: self.source_labels.clone(),
-                target_label: self.target_label.clone(),
-                ..Self::default()
-            }),
+            Action::Lowercase | Action::Uppercase => uses_only(
+                Self {
+                    replacement: DEFAULT_REPLACEMENT.to_owned(),
+                    ..self.clone()
+                },
+                "lowercase and uppercase use no replacement",
+            ),
+            Action::KeepEqual | Action::DropEqual => uses_only(
+                Self {
+                    source_labels: self.source_labels.clone(),
+                    target_label: self.target_label.clone(),
+                    ..Self::default()
+                },
+                "keepequal and dropequal use nothing but source_labels and target_label",
+            ),
         }
     }
+}
 
-    /// Rejects settings that the action ignores. In `used`, those have their defaults.
-    fn uses_only(&self, used: Self) -> Result<(), String> {
-        let action = self.action;
-        if *self == (Self { action, ..used }) {
-            return Ok(());
-        }
-        Err(match action {
-            RelabelAction::LabelDrop | RelabelAction::LabelKeep => {
-                "labeldrop and labelkeep use nothing but regex".to_owned()
-            }
-            RelabelAction::Lowercase | RelabelAction::Uppercase => {
-                "lowercase and uppercase use no replacement".to_owned()
-            }
-            _ => {
-                "keepequal and dropequal use nothing but source_labels and target_label".to_owned()
-            }
-        })
-    }
+/// Compiles a regular expression. The error is the reason, in one line.
+pub(crate) fn compile_regex(text: &str) -> Result<Regex, String> {
+    Regex::new(text).map_err(|error| {
+        let error = error.to_string();
+        let reason = error.lines().last().unwrap_or_default().trim();
+        reason.trim_start_matches("error: ").to_owned()
+    })
 }
 
 /// Returns whether a text is a label name that every receiver accepts.

@@ -1,12 +1,11 @@
 //! Validates remote-write destinations beyond what their types check. The rules depend on who wrote
 //! the settings.
 
-use std::net::IpAddr;
-
-use url::{Host, Url};
+use url::Url;
 
 use super::cloud::{AzureAdConfig, SigV4Config};
 use super::headers;
+use super::proxy::ip_address;
 use super::{Author, EndpointConfig, ExportProtocol, Temporality};
 
 /// Header that selects the tenant at the receiver, as in Cortex, Mimir and Tempo.
@@ -105,13 +104,10 @@ impl EndpointConfig {
                 url.scheme()
             ));
         }
-        let address = match url.host() {
-            None | Some(Host::Domain("")) => return Err("has no host".to_owned()),
-            Some(Host::Domain(_)) => None,
-            Some(Host::Ipv4(address)) => Some(IpAddr::V4(address)),
-            Some(Host::Ipv6(address)) => Some(IpAddr::V6(address)),
-        };
-        if let (Some(address), Some(allowed)) = (address, self.author.allowed_addresses())
+        if url.host_str().is_none_or(str::is_empty) {
+            return Err("has no host".to_owned());
+        }
+        if let (Some(address), Some(allowed)) = (ip_address(&url), self.author.allowed_addresses())
             && !allowed.allows(address)
         {
             return Err(format!(

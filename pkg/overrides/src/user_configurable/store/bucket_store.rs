@@ -13,7 +13,7 @@ use object_store::{
 use tokio::time::timeout;
 
 use crate::user_configurable::error::StoreError;
-use crate::user_configurable::store::{MAX_STORED_BYTES, PutError, Stored};
+use crate::user_configurable::store::{PutError, Stored, check_length};
 
 /// Parts of an object's name before and after the tenant, as in Tempo.
 const BLOCK: &str = "overrides";
@@ -108,12 +108,7 @@ impl BucketStore {
                 Err(Error::NotFound { .. }) => return Ok(None),
                 object => object.map_err(StoreError::Object)?,
             };
-            if object.meta.size > MAX_STORED_BYTES as u64 {
-                return Err(StoreError::TooLong {
-                    length: object.meta.size,
-                    limit: MAX_STORED_BYTES,
-                });
-            }
+            check_length(object.meta.size)?;
             let revision = UpdateVersion {
                 e_tag: object.meta.e_tag.clone(),
                 version: object.meta.version.clone(),

@@ -2,18 +2,19 @@
 //! several processes on one host can share.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use durable_files::{if_found, sync_directory};
 use model::TenantId;
 
 use crate::user_configurable::document_version::Version;
 use crate::user_configurable::error::StoreError;
-use crate::user_configurable::store::{MAX_STORED_BYTES, PutError, Stored};
+use crate::user_configurable::store::{MAX_STORED_BYTES, PutError, Stored, check_length};
 
 /// Name of the settings file in a tenant's directory.
 const FILE: &str = "overrides.json";
@@ -45,27 +46,19 @@ impl DirectoryStore {
 
     /// Implements [`super::Store::list`].
     pub(crate) fn list(&self) -> Result<Vec<(TenantId, String)>, StoreError> {
-        let entries = match fs::read_dir(&self.root) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.map_err(failed(&self.root))?,
-        };
+        let entries = if_found(fs::read_dir(&self.root)).map_err(failed(&self.root))?;
         let mut found = Vec::new();
-        for entry in entries {
+        for entry in entries.into_iter().flatten() {
             let entry = entry.map_err(failed(&self.root))?;
             let name = entry.file_name();
             let Some(tenant) = name.to_str().and_then(TenantId::from_directory) else {
                 continue;
             };
             let path = entry.path().join(FILE);
-            match fs::metadata(&path) {
-                Ok(file) => {
-                    let (inode, length) = (file.ino(), file.len());
-                    let (seconds, nanoseconds) = (file.mtime(), file.mtime_nsec());
-                    let tag = format!("{inode}-{length}-{seconds}.{nanoseconds}");
-                    found.push((tenant, tag));
-                }
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                Err(error) => return Err(failed(&path)(error)),
+            if let Some(file) = if_found(fs::metadata(&path)).map_err(failed(&path))? {
+                let (inode, length) = (file.ino(), file.len());
+                let (seconds, nanoseconds) = (file.mtime(), file.mtime_nsec());
+                found.push((tenant, format!("{inode}-{length}-{seconds}.{nanoseconds}")));
             }
         }
         Ok(found)
@@ -74,21 +67,15 @@ impl DirectoryStore {
     /// Implements [`super::Store::get`].
     pub(crate) fn get(&self, tenant: &TenantId) -> Result<Option<Stored>, StoreError> {
         let path = self.directory_of(tenant).join(FILE);
-        let file = match File::open(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            file => file.map_err(failed(&path))?,
+        let Some(file) = if_found(File::open(&path)).map_err(failed(&path))? else {
+            return Ok(None);
         };
         let mut bytes = Vec::new();
         let most = MAX_STORED_BYTES as u64 + 1;
         file.take(most)
             .read_to_end(&mut bytes)
             .map_err(failed(&path))?;
-        if bytes.len() > MAX_STORED_BYTES {
-            return Err(StoreError::TooLong {
-                length: bytes.len() as u64,
-                limit: MAX_STORED_BYTES,
-            });
-        }
+        check_length(bytes.len() as u64)?;
         Ok(Some(Stored::new(Bytes::from(bytes), None)))
     }
 
@@ -103,7 +90,7 @@ impl DirectoryStore {
         let directory = self.directory_of(tenant);
         if !directory.exists() {
             fs::create_dir_all(&directory).map_err(failed(&directory))?;
-            sync(&self.root)?;
+            sync_directory(&self.root).map_err(failed(&self.root))?;
         }
         // The lock is released when the file handle is dropped.
         let _lock = lock(&directory.join(LOCK))?;
@@ -117,7 +104,7 @@ impl DirectoryStore {
         written.map_err(failed(&next))?;
         let path = directory.join(FILE);
         fs::rename(&next, &path).map_err(failed(&path))?;
-        Ok(sync(&directory)?)
+        Ok(sync_directory(&directory).map_err(failed(&directory))?)
     }
 
     /// Returns a tenant's directory. Its encoded name stays below the root, and is unique on file
@@ -148,13 +135,6 @@ fn lock(path: &Path) -> Result<File, StoreError> {
             }
         }
     }
-}
-
-/// Makes new and renamed files in a directory durable.
-fn sync(directory: &Path) -> Result<(), StoreError> {
-    File::open(directory)
-        .and_then(|directory| directory.sync_all())
-        .map_err(failed(directory))
 }
 
 fn failed(path: &Path) -> impl FnOnce(std::io::Error) -> StoreError {

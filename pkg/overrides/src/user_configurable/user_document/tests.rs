@@ -324,7 +324,10 @@ fn changes_have_path_old_and_new_value() {
         "collection_interval": "45s", "trace_id_label_name": "id"}}));
     let (before, after) = (before.unwrap(), after.unwrap());
     let changes = UserDocument::changes(Some(&before), Some(&after));
-    let changes: Vec<_> = changes.iter().map(ToString::to_string).collect();
+    let text = |value: &Option<Value>| value.as_ref().map_or("unset".to_owned(), Value::to_string);
+    let line =
+        |it: &ChangedSetting| format!("{}: {} -> {}", it.path, text(&it.before), text(&it.after));
+    let changes: Vec<_> = changes.iter().map(line).collect();
     assert_eq!(
         changes,
         [

@@ -23,33 +23,22 @@ pub(super) fn decode(id: &str, answer: &TraceAnswer, json_url: Option<String>) -
     // The store returns only spans that it could decode.
     let data = TracesData::decode(answer.trace.as_slice()).unwrap_or_default();
     let mut spans = Vec::new();
-    for resource_spans in &data.resource_spans {
-        let resource = resource_spans.resource.as_ref();
-        let resource = resource.map_or_else(Vec::new, |resource| {
-            attributes("resource", &resource.attributes)
-        });
+    for resource_spans in data.resource_spans {
+        let resource = resource_spans.resource.unwrap_or_default();
+        let resource = attributes("resource", &resource.attributes);
         let service = resource
             .iter()
             .find(|attribute| attribute.key == "service.name");
         let service = service.map_or_else(String::new, |service| service.value.clone());
-        for scope_spans in &resource_spans.scope_spans {
-            let scope = scope_spans.scope.as_ref();
-            let library = scope.map_or_else(String::new, |scope| {
-                format!("{} {}", scope.name, scope.version)
-                    .trim()
-                    .to_owned()
-            });
+        for scope_spans in resource_spans.scope_spans {
+            let scope = scope_spans.scope.unwrap_or_default();
+            let library = format!("{} {}", scope.name, scope.version);
             let source = Arc::new(Source {
                 service: service.clone(),
                 resource: resource.clone(),
-                library,
+                library: library.trim().to_owned(),
             });
-            spans.extend(
-                scope_spans
-                    .spans
-                    .iter()
-                    .map(|span| self::span(&source, span)),
-            );
+            spans.extend(scope_spans.spans.iter().map(|it| span(&source, it)));
         }
     }
     Trace {
@@ -62,11 +51,10 @@ pub(super) fn decode(id: &str, answer: &TraceAnswer, json_url: Option<String>) -
 
 fn span(source: &Arc<Source>, span: &Span) -> ui::trace::Span {
     let status = span.status.as_ref();
-    let kind = SpanKind::try_from(span.kind).unwrap_or_default();
-    let kind = kind
-        .as_str_name()
-        .trim_start_matches("SPAN_KIND_")
-        .to_lowercase();
+    let kind = match span.kind() {
+        SpanKind::Unspecified => "",
+        kind => kind.as_str_name().trim_start_matches("SPAN_KIND_"),
+    };
     let has_parent = span.parent_span_id.iter().any(|byte| *byte != 0);
     let events = span.events.iter().map(|event| Event {
         name: event.name.clone(),
@@ -88,11 +76,7 @@ fn span(source: &Arc<Source>, span: &Span) -> ui::trace::Span {
         parent_id: has_parent.then(|| hex(&span.parent_span_id)),
         source: Arc::clone(source),
         name: span.name.clone(),
-        kind: if kind == "unspecified" {
-            String::new()
-        } else {
-            kind
-        },
+        kind: kind.to_lowercase(),
         start_ns: span.start_time_unix_nano,
         duration_ns: span
             .end_time_unix_nano
@@ -150,11 +134,8 @@ fn text(value: &AnyValue) -> String {
         }
         Some(Content::KvlistValue(list)) => {
             let pair = |pair: &KeyValue| {
-                format!(
-                    "{}: {}",
-                    pair.key,
-                    pair.value.as_ref().map_or_else(String::new, text)
-                )
+                let value = pair.value.as_ref().map_or_else(String::new, text);
+                format!("{}: {value}", pair.key)
             };
             let pairs: Vec<_> = list.values.iter().map(pair).collect();
             format!("{{{}}}", pairs.join(", "))
