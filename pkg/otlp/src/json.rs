@@ -12,11 +12,10 @@ use serde::de::{SeqAccess, Unexpected, Visitor};
 use serde_json::value::RawValue;
 
 use self::byte_fields::{base64, id};
-use self::schema::{Field, Kind, Message, REQUEST};
 use crate::protobuf_writer::ProtobufWriter;
+use crate::schema::{Field, Kind, Message, REQUEST};
 
 mod byte_fields;
-mod schema;
 #[cfg(test)]
 mod tests;
 
@@ -220,7 +219,7 @@ impl Visitor<'_> for Key {
 
     fn visit_str<E>(self, key: &str) -> Result<Self::Value, E> {
         let mut fields = self.0.fields.iter();
-        if let Some(field) = fields.find(|field| field.name == key) {
+        if let Some(field) = fields.find(|field| field.name == key && !key.is_empty()) {
             return Ok(Ok(field));
         }
         let mut fields = self.0.fields.iter();

@@ -12,7 +12,7 @@ pub struct Truncated {
     pub attributes: u64,
 }
 
-/// A message that has attributes, at any depth.
+/// A part of a request that has attributes at any depth, or a part of an attribute.
 #[derive(Clone, Copy)]
 enum Message {
     Request,
@@ -24,10 +24,12 @@ enum Message {
     Event,
     Link,
     Attribute,
+    Value,
+    Text,
 }
 
 impl Message {
-    /// Returns the message in a field; `None` if it has no attributes. Source:
+    /// Returns the message in a field; `None` if it has nothing to truncate. Source:
     /// <https://github.com/open-telemetry/opentelemetry-proto/blob/main/opentelemetry/proto/trace/v1/trace.proto>.
     fn field(self, number: u32) -> Option<Self> {
         match (self, number) {
@@ -43,6 +45,8 @@ impl Message {
             | (Self::Span, 9)
             | (Self::Event, 3)
             | (Self::Link, 4) => Some(Self::Attribute),
+            (Self::Attribute, 2) => Some(Self::Value),
+            (Self::Attribute | Self::Value, 1) => Some(Self::Text),
             _ => None,
         }
     }
@@ -50,7 +54,10 @@ impl Message {
     /// Returns whether an error in this message affects only its own span, scope or resource. It is
     /// ignored here then, and found when the span is read.
     fn is_validated_separately(self) -> bool {
-        !matches!(self, Self::Request | Self::ResourceSpans | Self::ScopeSpans)
+        !matches!(
+            self,
+            Self::Request | Self::ResourceSpans | Self::ScopeSpans | Self::Value
+        )
     }
 }
 
@@ -65,154 +72,54 @@ impl Message {
 ///
 /// [`WireError`] if the request, a `ResourceSpans` or a `ScopeSpans` is not protobuf.
 pub fn truncate_attributes(request: &[u8], max: usize) -> Result<Option<Truncated>, WireError> {
-    if !has_long_attribute(Message::Request, request, max)? {
+    truncate(Message::Request, request, max)
+}
+
+/// Returns a copy of a message with truncated attributes. Nothing is copied unless one is too long.
+fn truncate(message: Message, bytes: &[u8], max: usize) -> Result<Option<Truncated>, WireError> {
+    if bytes.len() <= max {
         return Ok(None);
     }
-    let mut cut = Truncated {
-        request: Vec::with_capacity(request.len()),
-        attributes: 0,
-    };
-    cut.attributes = copy_truncated(Message::Request, request, max, &mut cut.request)?;
-    Ok(Some(cut))
-}
-
-/// Returns whether any attribute has to be truncated.
-fn has_long_attribute(message: Message, bytes: &[u8], max: usize) -> Result<bool, WireError> {
-    if bytes.len() <= max {
-        return Ok(false);
+    if let Message::Text = message {
+        return Ok(Some(Truncated {
+            request: truncate_text(bytes, max).to_vec(),
+            attributes: 1,
+        }));
     }
-    let mut fields = Fields::new(bytes);
-    while let Some((number, value)) = fields.read()? {
+    let (mut copy, mut attributes) = (Vec::new(), 0);
+    let (mut fields, mut uncopied) = (Fields::new(bytes), bytes);
+    loop {
+        let start = uncopied.len() - fields.rest().len();
+        let Some((number, value)) = fields.read()? else {
+            break;
+        };
         let Some(inner) = message.field(number) else {
             continue;
         };
-        let value = value.bytes(number)?;
-        let found = match inner {
-            Message::Attribute => is_attribute_long(value, max),
-            _ => has_long_attribute(inner, value, max),
+        let shorter = match truncate(inner, value.bytes(number)?, max) {
+            Err(_) if inner.is_validated_separately() => None,
+            result => result?,
         };
-        match found {
-            Ok(false) => {}
-            Ok(true) => return Ok(true),
-            Err(_) if inner.is_validated_separately() => {}
-            Err(error) => return Err(error),
+        if let Some(shorter) = shorter {
+            copy.reserve_exact(bytes.len().saturating_sub(copy.len()));
+            copy.extend_from_slice(uncopied.split_at(start).0);
+            push_message(number, &shorter.request, &mut copy);
+            attributes += shorter.attributes;
+            uncopied = fields.rest();
         }
     }
-    Ok(false)
-}
-
-fn is_attribute_long(attribute: &[u8], max: usize) -> Result<bool, WireError> {
-    let mut fields = Fields::new(attribute);
-    while let Some((number, value)) = fields.read()? {
-        let is_long = match number {
-            1 => value.bytes(number)?.len() > max,
-            2 => is_text_long(value.bytes(number)?, max)?,
-            _ => false,
-        };
-        if is_long {
-            return Ok(true);
-        }
+    if attributes == 0 {
+        return Ok(None);
     }
-    Ok(false)
-}
-
-fn is_text_long(value: &[u8], max: usize) -> Result<bool, WireError> {
-    let mut fields = Fields::new(value);
-    while let Some((number, value)) = fields.read()? {
-        if number == 1 && value.bytes(number)?.len() > max {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// Copies a message and truncates its attributes. Returns how many were truncated.
-fn copy_truncated(
-    message: Message,
-    bytes: &[u8],
-    max: usize,
-    out: &mut Vec<u8>,
-) -> Result<u64, WireError> {
-    let mut fields = Fields::new(bytes);
-    let mut cut = 0;
-    loop {
-        let before = fields.rest();
-        let Some((number, value)) = fields.read()? else {
-            return Ok(cut);
-        };
-        let field = before
-            .get(..before.len() - fields.rest().len())
-            .unwrap_or_default();
-        let Some(inner) = message.field(number) else {
-            out.extend_from_slice(field);
-            continue;
-        };
-        let value = value.bytes(number)?;
-        let mut shorter = Vec::new();
-        let copied = match inner {
-            _ if value.len() <= max => Ok(0),
-            Message::Attribute => copy_attribute(value, max, &mut shorter),
-            _ => copy_truncated(inner, value, max, &mut shorter),
-        };
-        match copied {
-            // Unchanged, also if the message has an error that is found later.
-            Ok(0) => out.extend_from_slice(field),
-            Err(_) if inner.is_validated_separately() => out.extend_from_slice(field),
-            Ok(attributes) => {
-                cut += attributes;
-                push_message(number, &shorter, out);
-            }
-            Err(error) => return Err(error),
-        }
-    }
-}
-
-/// Copies an attribute. Returns 1 if its key or value was truncated.
-fn copy_attribute(attribute: &[u8], max: usize, out: &mut Vec<u8>) -> Result<u64, WireError> {
-    let mut fields = Fields::new(attribute);
-    let mut is_cut = false;
-    loop {
-        let before = fields.rest();
-        let Some((number, value)) = fields.read()? else {
-            return Ok(u64::from(is_cut));
-        };
-        match number {
-            1 => {
-                let key = value.bytes(number)?;
-                is_cut |= key.len() > max;
-                push_message(number, truncate_text(key, max), out);
-            }
-            2 => {
-                let mut shorter = Vec::new();
-                is_cut |= copy_value(value.bytes(number)?, max, &mut shorter)?;
-                push_message(number, &shorter, out);
-            }
-            _ => {
-                let field = before.len() - fields.rest().len();
-                out.extend_from_slice(before.get(..field).unwrap_or_default());
-            }
-        }
-    }
-}
-
-/// Copies a value. Returns whether its text was truncated.
-fn copy_value(value: &[u8], max: usize, out: &mut Vec<u8>) -> Result<bool, WireError> {
-    let mut fields = Fields::new(value);
-    let mut is_cut = false;
-    loop {
-        let before = fields.rest();
-        let Some((number, value)) = fields.read()? else {
-            return Ok(is_cut);
-        };
-        if number == 1 {
-            let text = value.bytes(number)?;
-            is_cut |= text.len() > max;
-            push_message(number, truncate_text(text, max), out);
-        } else {
-            let field = before.len() - fields.rest().len();
-            out.extend_from_slice(before.get(..field).unwrap_or_default());
-        }
-    }
+    copy.extend_from_slice(uncopied);
+    Ok(Some(Truncated {
+        request: copy,
+        // An attribute counts once, also if both its key and its value are too long.
+        attributes: match message {
+            Message::Attribute => 1,
+            _ => attributes,
+        },
+    }))
 }
 
 /// Returns the first `max` bytes of a text at most, without an incomplete character at the end.

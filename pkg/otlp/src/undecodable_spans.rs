@@ -1,94 +1,36 @@
 //! Removes spans that cannot be decoded from a request.
 //!
-//! Most servers decode a request as a whole, and reject all of it for one such span. The tables
-//! below describe the messages of `trace/v1/trace.proto`, `resource/v1/resource.proto` and
-//! `common/v1/common.proto` in
-//! <https://github.com/open-telemetry/opentelemetry-proto/tree/main/opentelemetry/proto>.
+//! Most servers decode a request as a whole, and reject all of it for one such span.
 
-use self::Type::{Bytes, Fixed32, Fixed64, Of, Varint};
 use crate::copy_fields::{Keep, copy_fields};
 use crate::protobuf_reader::{Fields, MAX_DEPTH, WireError};
+use crate::schema::{Kind, Message, REQUEST, RESOURCE_SPANS, SCOPE_SPANS, SPAN};
 
-/// The known fields of a message, by number.
-struct Message(&'static [(u32, Type)]);
+/// The field of `ResourceSpans` and of `ScopeSpans` that leads to spans.
+const SPANS: u32 = 2;
 
-enum Type {
-    Varint,
-    Fixed32,
-    Fixed64,
-    /// Bytes or a string. A string is not checked for valid UTF-8, as in most decoders.
-    Bytes,
-    Of(&'static Message),
-}
-
-static REQUEST: Message = Message(&[(1, Of(&RESOURCE_SPANS))]);
-static RESOURCE_SPANS: Message = Message(&[(1, Of(&RESOURCE)), (2, Of(&SCOPE_SPANS)), (3, Bytes)]);
-static RESOURCE: Message = Message(&[(1, Of(&KEY_VALUE)), (2, Varint), (3, Of(&ENTITY_REF))]);
-static ENTITY_REF: Message = Message(&[(1, Bytes), (2, Bytes), (3, Bytes), (4, Bytes)]);
-static SCOPE_SPANS: Message = Message(&[(1, Of(&SCOPE)), (2, Of(&SPAN)), (3, Bytes)]);
-static SCOPE: Message = Message(&[(1, Bytes), (2, Bytes), (3, Of(&KEY_VALUE)), (4, Varint)]);
-static SPAN: Message = Message(&[
-    (1, Bytes),
-    (2, Bytes),
-    (3, Bytes),
-    (4, Bytes),
-    (5, Bytes),
-    (6, Varint),
-    (7, Fixed64),
-    (8, Fixed64),
-    (9, Of(&KEY_VALUE)),
-    (10, Varint),
-    (11, Of(&EVENT)),
-    (12, Varint),
-    (13, Of(&LINK)),
-    (14, Varint),
-    (15, Of(&STATUS)),
-    (16, Fixed32),
-]);
-static EVENT: Message = Message(&[(1, Fixed64), (2, Bytes), (3, Of(&KEY_VALUE)), (4, Varint)]);
-static LINK: Message = Message(&[
-    (1, Bytes),
-    (2, Bytes),
-    (3, Bytes),
-    (4, Of(&KEY_VALUE)),
-    (5, Varint),
-    (6, Fixed32),
-]);
-static STATUS: Message = Message(&[(2, Bytes), (3, Varint)]);
-static KEY_VALUE: Message = Message(&[(1, Bytes), (2, Of(&ANY_VALUE)), (3, Varint)]);
-static ANY_VALUE: Message = Message(&[
-    (1, Bytes),
-    (2, Varint),
-    (3, Varint),
-    (4, Fixed64),
-    (5, Of(&ARRAY)),
-    (6, Of(&KEY_VALUES)),
-    (7, Bytes),
-    (8, Varint),
-]);
-static ARRAY: Message = Message(&[(1, Of(&ANY_VALUE))]);
-static KEY_VALUES: Message = Message(&[(1, Of(&KEY_VALUE))]);
-
-/// The same messages without the fields that lead to spans, which are checked one by one.
-static RESOURCE_SPANS_WITHOUT_SCOPES: Message =
-    Message(&[(1, Of(&RESOURCE)), (2, Bytes), (3, Bytes)]);
-static SCOPE_SPANS_WITHOUT_SPANS: Message = Message(&[(1, Of(&SCOPE)), (2, Bytes), (3, Bytes)]);
-
-/// Checks that a message and all of its submessages can be decoded.
-fn check(message: &[u8], of: &Message, depth: u32) -> Result<(), WireError> {
+/// Checks that a message and its submessages can be decoded, except those in the field `skipped`. Strings
+/// are not checked for valid UTF-8, as in most decoders.
+fn check(message: &[u8], of: &Message, skipped: Option<u32>, depth: u32) -> Result<(), WireError> {
     // Deeper messages count as valid, since decoders differ in how deep they go.
     if depth > MAX_DEPTH {
         return Ok(());
     }
     let mut fields = Fields::new(message);
     while let Some((number, value)) = fields.read()? {
-        match of.0.iter().find(|(known, _)| *known == number) {
-            None => {}
-            Some((_, Varint)) => _ = value.varint(number)?,
-            Some((_, Fixed32)) => _ = value.fixed32(number)?,
-            Some((_, Fixed64)) => _ = value.fixed64(number)?,
-            Some((_, Bytes)) => _ = value.bytes(number)?,
-            Some((_, Of(inner))) => check(value.bytes(number)?, inner, depth + 1)?,
+        let Some(field) = of.fields.iter().find(|field| field.number == number) else {
+            continue;
+        };
+        match field.kind {
+            Kind::Message(inner) if skipped != Some(number) => {
+                check(value.bytes(number)?, inner, None, depth + 1)?;
+            }
+            Kind::Message(_) | Kind::Text | Kind::Base64 | Kind::Id(_) => {
+                _ = value.bytes(number)?
+            }
+            Kind::Bool | Kind::Enum(_) | Kind::Int64 | Kind::Uint32 => _ = value.varint(number)?,
+            Kind::Fixed32 => _ = value.fixed32(number)?,
+            Kind::Fixed64 | Kind::Double => _ = value.fixed64(number)?,
         }
     }
     Ok(())
@@ -101,20 +43,20 @@ fn check(message: &[u8], of: &Message, depth: u32) -> Result<(), WireError> {
 ///
 /// [`WireError`] if the request itself is not protobuf.
 pub fn remove(request: &[u8]) -> Result<Option<Vec<u8>>, WireError> {
-    if check(request, &REQUEST, 0).is_ok() {
+    if check(request, &REQUEST, None, 0).is_ok() {
         return Ok(None);
     }
     let mut kept = Vec::with_capacity(request.len());
     copy_fields(request, 1, &mut kept, |message, out| {
-        if check(message, &RESOURCE_SPANS_WITHOUT_SCOPES, 1).is_err() {
+        if check(message, &RESOURCE_SPANS, Some(SPANS), 1).is_err() {
             return Ok(Keep::No);
         }
-        copy_fields(message, 2, out, |message, out| {
-            if check(message, &SCOPE_SPANS_WITHOUT_SPANS, 2).is_err() {
+        copy_fields(message, SPANS, out, |message, out| {
+            if check(message, &SCOPE_SPANS, Some(SPANS), 2).is_err() {
                 return Ok(Keep::No);
             }
-            copy_fields(message, 2, out, |message, out| {
-                if check(message, &SPAN, 3).is_err() {
+            copy_fields(message, SPANS, out, |message, out| {
+                if check(message, &SPAN, None, 3).is_err() {
                     return Ok(Keep::No);
                 }
                 out.extend_from_slice(message);
@@ -198,7 +140,7 @@ mod tests {
                 if decoded.as_ref().is_err_and(is_text) {
                     continue;
                 }
-                let checked = check(&changed, &SPAN, 3);
+                let checked = check(&changed, &SPAN, None, 3);
                 assert_eq!(
                     checked.is_ok(),
                     decoded.is_ok(),

@@ -4,30 +4,30 @@
 //! <https://github.com/open-telemetry/opentelemetry-proto/tree/main/opentelemetry/proto>.
 
 /// A message type.
-pub(super) struct Message {
+pub(crate) struct Message {
     /// Its fields.
-    pub(super) fields: &'static [Field],
+    pub(crate) fields: &'static [Field],
     /// Whether the fields are a `oneof`: at most one is set, and zero differs from missing.
-    pub(super) oneof: bool,
+    pub(crate) oneof: bool,
 }
 
 /// A field of a message.
-pub(super) struct Field {
-    /// The key in JSON.
-    pub(super) name: &'static str,
+pub(crate) struct Field {
+    /// The key in JSON; empty if the field is not read from JSON.
+    pub(crate) name: &'static str,
     /// The field number in protobuf.
-    pub(super) number: u32,
+    pub(crate) number: u32,
     /// The type, or that of one element if the field is repeated.
-    pub(super) kind: Kind,
+    pub(crate) kind: Kind,
     /// Whether the field is a list.
-    pub(super) repeated: bool,
+    pub(crate) repeated: bool,
     /// Whether an error in an element affects only that element.
-    pub(super) is_isolated: bool,
+    pub(crate) is_isolated: bool,
 }
 
 /// The type of a field.
 #[derive(Clone, Copy)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Message(&'static Message),
     Text,
     Base64,
@@ -82,10 +82,10 @@ const SPAN_KINDS: [&str; 6] = [
 const STATUS_CODES: [&str; 3] = ["STATUS_CODE_UNSET", "STATUS_CODE_OK", "STATUS_CODE_ERROR"];
 
 /// `ExportTraceServiceRequest`.
-pub(super) static REQUEST: Message =
+pub(crate) static REQUEST: Message =
     message(&[many(1, "resourceSpans", Kind::Message(&RESOURCE_SPANS))]);
 
-static RESOURCE_SPANS: Message = message(&[
+pub(crate) static RESOURCE_SPANS: Message = message(&[
     one(1, "resource", Kind::Message(&RESOURCE)),
     many(2, "scopeSpans", Kind::Message(&SCOPE_SPANS)),
     // Early versions of OTLP called a scope an instrumentation library.
@@ -110,7 +110,7 @@ static ENTITY_REF: Message = message(&[
     many(4, "descriptionKeys", Kind::Text),
 ]);
 
-static SCOPE_SPANS: Message = message(&[
+pub(crate) static SCOPE_SPANS: Message = message(&[
     one(1, "scope", Kind::Message(&SCOPE)),
     one(1, "instrumentationLibrary", Kind::Message(&SCOPE)),
     Field {
@@ -127,7 +127,7 @@ static SCOPE: Message = message(&[
     one(4, "droppedAttributesCount", Kind::Uint32),
 ]);
 
-static SPAN: Message = message(&[
+pub(crate) static SPAN: Message = message(&[
     one(1, "traceId", Kind::Id(16)),
     one(2, "spanId", Kind::Id(8)),
     one(3, "traceState", Kind::Text),
@@ -170,6 +170,7 @@ static STATUS: Message = message(&[
 static KEY_VALUE: Message = message(&[
     one(1, "key", Kind::Text),
     one(2, "value", Kind::Message(&ANY_VALUE)),
+    one(3, "", Kind::Uint32),
 ]);
 
 static ANY_VALUE: Message = Message {
@@ -181,6 +182,7 @@ static ANY_VALUE: Message = Message {
         one(5, "arrayValue", Kind::Message(&ARRAY_VALUE)),
         one(6, "kvlistValue", Kind::Message(&KEY_VALUE_LIST)),
         one(7, "bytesValue", Kind::Base64),
+        one(8, "", Kind::Uint32),
     ],
     oneof: true,
 };
