@@ -22,7 +22,7 @@ pub trait Expected {
 }
 
 impl<T> Expected for Option<T> {
-    #[inline]
+    #[inline(always)]
     fn expected(self) -> Self {
         if self.is_none() {
             broken_invariant();
