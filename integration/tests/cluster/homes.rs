@@ -1,6 +1,7 @@
 //! One writer for each tenant: its series and limits do not depend on the number of generators.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -100,7 +101,7 @@ fn receiver_has_the_same_series_with_one_three_and_six_generators() -> anyhow::R
         let config = ClusterConfig::seeded_by(&[&d1, &g1])
             .with(&format!("metrics_generator: {{storage: {{remote_write: [{{url: '{}'}}]}}}}", sink.url()))?
             .with("{multitenancy_enabled: true, node_authentication: {token: token-of-the-cluster}}")?
-            .with("overrides: {defaults: {metrics_generator: {processors: [span-metrics], max_active_series: 950}}}")?;
+            .with("overrides: {defaults: {metrics_generator: {processors: [span-metrics], max_active_series: 10000}}}")?;
         let mut generators = vec![Node::start(g1, Target::Generator, &config).await?];
         let mut d1 = Node::start(d1, Target::Distributor, &config).await?;
         let mut first = None;
@@ -111,8 +112,8 @@ fn receiver_has_the_same_series_with_one_three_and_six_generators() -> anyhow::R
             }
             d1.wait_for_generators(count).await?;
             push(&d1, "small", 10, round).await?;
-            push(&d1, "over-limit", 100, round).await?;
-            let want = [300.0, 3_000.0].map(|spans| spans * round as f64);
+            push(&d1, "over-limit", 600, round).await?;
+            let want = [300.0, 18_000.0].map(|spans| spans * round as f64);
             let series = sink.eventually("all spans at the receiver", |received| {
                 let calls = ["small", "over-limit"].map(|tenant| received.sum(tenant, CALLS, &[]));
                 ensure!(calls == want, "{calls:?}");
@@ -122,7 +123,9 @@ fn receiver_has_the_same_series_with_one_three_and_six_generators() -> anyhow::R
             eprintln!("{count} generators: {series:?} series");
             // A label set has 19 series. The overflow series are in addition to the limit.
             ensure!(
-                series[0] == 190 && series[1] <= 950 + 19 && *first.get_or_insert(series) == series,
+                series[0] == 190
+                    && (9_000..=10_019).contains(&series[1])
+                    && *first.get_or_insert(series) == series,
                 "{series:?}"
             );
         }
@@ -159,6 +162,72 @@ fn receiver_has_the_same_series_with_one_three_and_six_generators() -> anyhow::R
             node.stop().await?;
         }
         sink.check_protocol()
+    })
+}
+
+#[test]
+fn requests_of_a_large_tenant_are_not_split_if_it_needs_no_complete_traces() -> anyhow::Result<()> {
+    const RECEIVED: &str = "spanmill_generator_spans_received_total";
+    const TRACES: u64 = 5_000;
+    Network::run(async |mut network| {
+        let [d1, g1, g2, g3] = network.add_hosts(["d1", "g1", "g2", "g3"])?;
+        let config = ClusterConfig::seeded_by(&[&d1, &g1])
+            .with("{multitenancy_enabled: true, node_authentication: {token: token-of-the-cluster}}")?
+            .with("overrides: {defaults: {metrics_generator: {processors: [span-metrics], ring_size: 3}}}")?;
+        let mut generators = Vec::new();
+        for host in [g1, g2, g3] {
+            generators.push(Node::start(host, Target::Generator, &config).await?);
+        }
+        let mut d1 = Node::start(d1, Target::Distributor, &config).await?;
+        d1.wait_for_generators(3).await?;
+        let requests = AtomicU64::new(0);
+        // Sends a request with many traces, and returns the generators that got spans of it.
+        let send = async || {
+            let mut before = Vec::new();
+            for node in &generators {
+                before.push(node.metrics().await?.sum(RECEIVED, &[]));
+            }
+            let first = requests.fetch_add(1, Ordering::Relaxed) * TRACES + 1;
+            let traces =
+                Traces::of_service("shop").spans("op", TRACES, Duration::from_millis(5), first);
+            post(&d1.otlp_http(), &traces.request(), Some("acme"))
+                .await?
+                .accepted()?;
+            let mut receivers = Vec::new();
+            for (node, before) in generators.iter().zip(before) {
+                if node.metrics().await?.sum(RECEIVED, &[]) > before {
+                    receivers.push(node.host().name().to_owned());
+                }
+            }
+            anyhow::Ok(receivers)
+        };
+        // Requests are split until a generator has reported the tenant as large.
+        let first = eventually("a whole request", || async {
+            let receivers = send().await?;
+            ensure!(receivers.len() == 1, "{receivers:?}");
+            Ok(receivers)
+        });
+        let first = first.await?;
+        eventually("a whole request for another generator", || async {
+            let receivers = send().await?;
+            ensure!(receivers.len() == 1 && receivers != first, "{receivers:?}");
+            Ok(())
+        })
+        .await?;
+        eventually("all spans at the home", || async {
+            let scraped = text_of(client().get(d1.api("/metrics/generated?tenant=acme"))).await?;
+            let calls = Exposition::parse(&scraped)?.sum(CALLS, &[]);
+            ensure!(
+                calls == (TRACES * requests.load(Ordering::Relaxed)) as f64,
+                "{calls}"
+            );
+            Ok(())
+        })
+        .await?;
+        for node in generators.iter_mut().chain([&mut d1]) {
+            node.stop().await?;
+        }
+        Ok(())
     })
 }
 
