@@ -23,6 +23,8 @@ const GOSSIP: u16 = 7946;
 pub(crate) struct Nodes<'a> {
     /// The spanmill program.
     pub(crate) binary: &'a Path,
+    /// The setting `processors`.
+    pub(crate) processors: &'a [&'a str],
     /// The collection interval.
     pub(crate) collection_interval: Duration,
     /// The URL of the remote-write receiver.
@@ -101,7 +103,7 @@ impl Nodes<'_> {
             "overrides": { "defaults": {
                 "ingestion": { "rate_limit_bytes": NO_LIMIT, "burst_size_bytes": NO_LIMIT },
                 "metrics_generator": {
-                    "processors": ["span-metrics"],
+                    "processors": self.processors,
                     "collection_interval": interval,
                 },
             } },

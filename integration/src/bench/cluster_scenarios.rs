@@ -33,14 +33,29 @@ pub(crate) async fn cluster(args: &Args, table: &mut Table) -> anyhow::Result<()
     let name = "CPU s per million spans: one process";
     table.row(name, format!("{alone:.3}"), "<= 0.8", "8.0");
     two_processes(args, alone, table).await?;
+    let sink = CountingReceiver::start().await?;
     for count in &args.generators {
         many(args, *count, table).await?;
+        let split = Nodes {
+            processors: &["span-metrics", "service-graphs"],
+            ..nodes(args, &sink)
+        };
+        let split = measure_cluster(args, &split, *count).await?;
+        table.row(
+            &format!("    with service graphs, split over {count}: distributor; all generators"),
+            format!("{:.3}; {:.3}", split.distributor, split.generators),
+            "",
+            "",
+        );
     }
     let count = args.generators.last().copied().unwrap_or(1);
-    let (one, several) = (
-        many_tenants(args, 1).await?,
-        many_tenants(args, count).await?,
-    );
+    let of_tenants = Nodes {
+        tenants: Some(TENANTS),
+        ..nodes(args, &sink)
+    };
+    let one = measure_cluster(args, &of_tenants, 1).await?;
+    let several = measure_cluster(args, &of_tenants, count).await?;
+    let [one, several] = [one, several].map(|it| it.distributor + it.generators);
     table.row(
         &format!("{TENANTS} tenants, distributor and generators: 1; {count} generators"),
         format!("{one:.3}; {several:.3}, {:.2} times", several / one),
@@ -50,14 +65,12 @@ pub(crate) async fn cluster(args: &Args, table: &mut Table) -> anyhow::Result<()
     Ok(())
 }
 
-/// Measures the CPU seconds of all nodes for a million spans of tenants with one generator each.
-async fn many_tenants(args: &Args, count: u8) -> anyhow::Result<f64> {
-    progress(&format!("cluster: {TENANTS} tenants, {count} generators"));
-    let sink = CountingReceiver::start().await?;
-    let nodes = Nodes {
-        tenants: Some(TENANTS),
-        ..nodes(args, &sink)
-    };
+/// Measures a new cluster of a distributor and `count` generators.
+async fn measure_cluster(args: &Args, nodes: &Nodes<'_>, count: u8) -> anyhow::Result<Measured> {
+    let (tenants, processors) = (nodes.tenants.unwrap_or(1), nodes.processors.join(", "));
+    progress(&format!(
+        "cluster: {tenants} tenants, {count} generators, {processors}"
+    ));
     let distributor = nodes.start("distributor", 1)?;
     let generators: Result<Vec<_>, _> = (2..2 + count)
         .map(|number| nodes.start("generator", number))
@@ -65,8 +78,7 @@ async fn many_tenants(args: &Args, count: u8) -> anyhow::Result<f64> {
     let generators = generators?;
     settled(&all(&distributor, &generators), count.into()).await?;
     let of_all: Vec<&Node> = generators.iter().collect();
-    let measured = measure(args, nodes.tenants, &distributor, &of_all).await?;
-    Ok(measured.distributor + measured.generators)
+    measure(args, nodes.tenants, &distributor, &of_all).await
 }
 
 /// Measures the CPU seconds for a million spans in a single process at full speed.
@@ -309,6 +321,7 @@ async fn seen_by_all(
 fn nodes<'a>(args: &'a Args, sink: &'a CountingReceiver) -> Nodes<'a> {
     Nodes {
         binary: &args.spanmill,
+        processors: &["span-metrics"],
         collection_interval: args.collection_interval,
         remote_write: sink.url(),
         tenants: None,

@@ -24,6 +24,8 @@ pub(crate) struct Setup<'a> {
     pub(crate) lanes: Option<usize>,
     /// The setting `processors`.
     pub(crate) processors: &'a [&'a str],
+    /// The setting `generate_native_histograms`.
+    pub(crate) histograms: &'a str,
     /// The collection interval.
     pub(crate) collection_interval: Duration,
     /// The setting `multitenancy_enabled`.
@@ -176,6 +178,7 @@ fn config(
             "ingestion": { "rate_limit_bytes": NO_LIMIT, "burst_size_bytes": NO_LIMIT },
             "metrics_generator": {
                 "processors": setup.processors,
+                "generate_native_histograms": setup.histograms,
                 "collection_interval": interval,
                 "processor": {
                     "service_graphs": { "wait": "1m" },

@@ -98,11 +98,17 @@ async fn cpu(args: &Args, table: &mut Table) -> anyhow::Result<()> {
     let both = cpu_of(args, &both, "<= 1.2", "11.5", table).await?;
     let more = format!("{:.2} us", both - alone);
     table.row("service graphs, a span more", more, "<= 0.3 us", "3.5 us");
-    for (name, tenants, shape) in [
-        ("frames of 16 KiB", None, "--frame-size=16384"),
-        ("requests of 10 spans, 200 tenants", Some(200), "--batch=10"),
+    for (name, tenants, histograms, shape) in [
+        ("native histograms", None, "native", "--batch=315"),
+        ("frames of 16 KiB", None, "classic", "--frame-size=16384"),
+        (
+            "requests of 10 spans, 200 tenants",
+            Some(200),
+            "classic",
+            "--batch=10",
+        ),
     ] {
-        let cpu = cpu_of_shape(args, tenants, shape).await?;
+        let cpu = cpu_of_shape(args, tenants, histograms, shape).await?;
         let cpu = format!("{cpu:.3}, {:.2} times", cpu / alone);
         table.row(&format!("CPU s per million spans: {name}"), cpu, "", "");
     }
@@ -110,11 +116,17 @@ async fn cpu(args: &Args, table: &mut Table) -> anyhow::Result<()> {
 }
 
 /// Returns the CPU seconds for a million spans with span metrics. `shape` is an argument of spangen.
-async fn cpu_of_shape(args: &Args, tenants: Option<u32>, shape: &str) -> anyhow::Result<f64> {
-    progress(&format!("cpu, {shape}"));
+async fn cpu_of_shape(
+    args: &Args,
+    tenants: Option<u32>,
+    histograms: &str,
+    shape: &str,
+) -> anyhow::Result<f64> {
+    progress(&format!("cpu, {histograms} histograms, {shape}"));
     let sink = CountingReceiver::start().await?;
     let mut setup = setup(args, None, &sink);
     setup.multitenancy = tenants.is_some();
+    setup.histograms = histograms;
     let subject = MeasuredSpanmill::start(&setup).await?;
     let endpoint = subject.otlp();
     let load = |duration| SpangenRun {
@@ -406,6 +418,7 @@ pub(crate) fn setup<'a>(
         binary: &args.spanmill,
         lanes,
         processors: &SPAN_METRICS,
+        histograms: "classic",
         collection_interval: args.collection_interval,
         multitenancy: false,
         remote_write: sink.url(),
