@@ -78,13 +78,15 @@ impl Lanes {
     }
 
     /// Adds a batch of updates to a lane, and merges the lane if it is full or old.
+    ///
+    /// It is not generic, so that it is compiled once, and optimized in every profile.
     pub(crate) fn apply(
         &self,
         tables: &Mutex<Tables>,
         id: &TableId,
         updates: &[Update],
         now_ms: i64,
-        mut labels: impl FnMut(usize, &mut LabelSetBuf) -> Result<(), InvalidLabels>,
+        labels: &mut dyn FnMut(usize, &mut LabelSetBuf) -> Result<(), InvalidLabels>,
     ) -> Applied {
         let lane = &mut *self.acquire();
         // The batch is counted while the lane is locked. So a reader that sees the new number and

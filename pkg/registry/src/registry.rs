@@ -126,10 +126,10 @@ impl Registry {
         table: &TableId,
         updates: &[Update],
         now_ms: i64,
-        labels: impl FnMut(usize, &mut LabelSetBuf) -> Result<(), InvalidLabels>,
+        mut labels: impl FnMut(usize, &mut LabelSetBuf) -> Result<(), InvalidLabels>,
     ) -> Applied {
         self.lanes
-            .apply(&self.tables, table, updates, now_ms, labels)
+            .apply(&self.tables, table, updates, now_ms, &mut labels)
     }
 
     /// Merges the lanes and writes all series to `sink`.

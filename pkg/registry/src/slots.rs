@@ -118,6 +118,7 @@ impl Slots {
     }
 
     /// Returns a slot to change. It must exist.
+    #[inline(always)]
     #[track_caller]
     pub(crate) fn get_mut(&mut self, number: u32) -> Option<SlotMut<'_>> {
         let (block, cells) = self.place(number);

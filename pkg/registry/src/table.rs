@@ -191,7 +191,7 @@ impl Table {
         limiter: &mut Limiter,
         now_ms: i64,
     ) -> Option<SlotMut<'_>> {
-        if !self.continues(number, limiter, now_ms) {
+        if self.slots.is_ended(number) && !self.continues(number, limiter, now_ms) {
             let labels = self.slots.get(number)?.labels().as_bytes().to_vec();
             number = self.overflow(LabelSet::from_canonical(&labels), now_ms);
         }
