@@ -28,7 +28,9 @@ pub(super) fn graph(frame: &Frame, graph: &Graph<'_>, arrangement: &Arrangement)
     for (edge, route) in graph.edges.iter().zip(&arrangement.routes) {
         calls[edge.ends.0].push((edge, route));
     }
-    let (_, affected) = graph.failing();
+    let (_, mut affected) = graph.failing();
+    let (_, also_slow) = graph.by_origin(|node| node.slowdown);
+    affected.extend(also_slow.iter().filter(|it| it.health != Health::Failing));
     html! {
         g #map-graph data-live data-width=(arrangement.size.width)
             data-height=(arrangement.size.height) {
@@ -102,7 +104,7 @@ pub(super) fn legend() -> Markup {
     }
 }
 
-/// Renders a node. `is_affected` means that it fails and calls another failing node.
+/// Renders a node. `is_affected` means that it calls another node with the same problem.
 fn node(frame: &Frame, node: &Node<'_>, corner: Point, is_affected: bool) -> Markup {
     let has_requests = node.requests.per_second > 0.0;
     // Below the lid of a cylinder.

@@ -79,6 +79,19 @@ fn a_failing_service_is_named_above_the_map_and_marked_in_words() {
 }
 
 #[test]
+fn only_the_service_where_a_slowdown_starts_is_highlighted() {
+    let mut shop = shop();
+    shop.services[2].requests = requests(12.0, 0.02);
+    for slow in [0, 2] {
+        shop.services[slow].history.p95_seconds = vec![Some(0.01); 30];
+    }
+    let page = page_of(&shop);
+    let mut classes = values(&page, "class");
+    classes.retain(|class| class.contains("slowed"));
+    assert_eq!(classes, ["node fine affected slowed", "node some slowed"]);
+}
+
+#[test]
 fn calls_that_fail_for_one_caller_and_slow_services_are_named() {
     let mut shop = shop();
     shop.edges[1].requests = requests(0.5, 0.5);
