@@ -81,37 +81,51 @@ impl Routes<'_> {
                 Some(next) => routes.fallback_service(next),
             });
         }
-        let direct = port
-            .kinds
-            .iter()
-            .filter_map(|kind| self.direct_route(*kind));
+        let direct = port.kinds.iter().flat_map(|kind| self.direct_routes(*kind));
         ListenerRoutes::new(direct.collect(), router.unwrap_or_default())
     }
 
-    /// Returns the route for OTLP requests of a listener. It has the checks that its router has, in the same order.
-    fn direct_route(&self, kind: ListenerKind) -> Option<DirectRoute> {
+    /// Returns the routes for the pushes to a listener. They have the checks that its router has, in the same order.
+    fn direct_routes(&self, kind: ListenerKind) -> Vec<DirectRoute> {
+        let mut routes = match (kind, &self.node_pushes) {
+            (ListenerKind::Internal, Some(pushes)) => {
+                pushes.direct_routes(self.push_limit()).into()
+            }
+            _ => Vec::from_iter(self.otlp_route(kind)),
+        };
+        for route in &mut routes {
+            let prefix = &self.config.http_api_prefix;
+            let required = required_access(kind, prefix, &Method::POST, route.path());
+            route.measure(&self.requests, route_prefix(kind));
+            if let Some(authentication) = self.authentication.clone() {
+                route.protect(authentication, self.tenancy, required.clone());
+            }
+            let deleted = self.deletion.deleted_tenants();
+            route.check(move |request| deleted.rejection(request, |_, _| required.clone()));
+            if kind != ListenerKind::Internal {
+                let readiness = self.pages.readiness.clone();
+                route.check(move |request| readiness.rejection(Stage::Running, request));
+            }
+        }
+        routes
+    }
+
+    fn otlp_route(&self, kind: ListenerKind) -> Option<DirectRoute> {
         let distributor = self.distributor.as_ref()?;
         let otlp = &self.config.distributor.receivers.otlp.as_ref()?.protocols;
-        let mut route = match kind {
+        match kind {
             ListenerKind::OtlpGrpc => Some(distributor.grpc_export(otlp.grpc.as_ref()?)),
             ListenerKind::OtlpHttp => distributor.http_export(otlp.http.as_ref()?),
             _ => None,
-        }?;
-        let required = required_access(
-            kind,
-            &self.config.http_api_prefix,
-            &Method::POST,
-            route.path(),
-        );
-        route.measure(&self.requests, route_prefix(kind));
-        if let Some(authentication) = self.authentication.clone() {
-            route.protect(authentication, self.tenancy, required.clone());
         }
-        let deleted = self.deletion.deleted_tenants();
-        route.check(move |request| deleted.rejection(request, |_, _| required.clone()));
-        let readiness = self.pages.readiness.clone();
-        route.check(move |request| readiness.rejection(Stage::Running, request));
-        Some(route)
+    }
+
+    /// Returns the longest push of a distributor in bytes. All nodes should have the same settings, so this is
+    /// also the limit of the senders.
+    fn push_limit(&self) -> usize {
+        let client = &self.config.metrics_generator_client.grpc_client_config;
+        let received = self.config.server.grpc_server_max_recv_msg_size.as_usize();
+        received.max(client.max_send_msg_size.as_usize())
     }
 
     /// Wraps a listener's routes with authentication and the checks for deleted tenants.
@@ -176,12 +190,9 @@ impl Routes<'_> {
         }
         if let Some(node_pushes) = &self.node_pushes {
             services = &[PUSH_SERVICE, NODE_PUSH_SERVICE];
-            // All nodes should have the same settings, so this is also the limit of the senders.
-            let client = &self.config.metrics_generator_client.grpc_client_config;
-            let push_limit = limit.max(client.max_send_msg_size.as_usize());
             // These routes are served from the start: they tell distributors themselves that the
             // generator is not ready.
-            router = router.merge(node_pushes.routes(push_limit, limit));
+            router = router.merge(node_pushes.routes(self.push_limit(), limit));
         }
         router.merge(self.health.router(services))
     }

@@ -9,7 +9,8 @@ use futures_util::future::BoxFuture;
 use model::{Push, PushError, PushOutcome, PushSpans, TenantId};
 use otlp::truncate_attributes::truncate_attributes;
 use otlp::validate::{self, Checked, RejectedSpans, SpanRejection};
-use server::{Overloaded, RequestMemory, Tenancy};
+use overrides::Processor;
+use server::{Overloaded, RequestMemory, Tenancy, leave_connection_task};
 use strum::VariantArray;
 
 use crate::error::{DiscardReason, ReceiveError, append_message};
@@ -213,6 +214,10 @@ impl Distributor {
             request: truncated.unwrap_or_else(|| request.clone()),
             skip_metrics: push.skip_metrics,
         };
+        if config.processors.contains(Processor::LocalBlocks) {
+            // A generator in this process writes the spans to disk, which can block.
+            leave_connection_task().await;
+        }
         let mut result = self.generators.push(push.clone()).await;
         if let Err(PushError::Malformed { .. } | PushError::Incomplete { .. }) = result {
             // A generator rejects a whole request for one resource that it cannot decode. So the

@@ -189,6 +189,11 @@ impl Instance {
         tracing::info!(tenant = %next.identity.tenant, "settings changed");
     }
 
+    /// Returns whether a push may have to wait for the disk, or for a new registry.
+    pub(crate) fn push_may_block(&self) -> bool {
+        stores_spans(&self.aggregator()) || self.updating.is_locked_exclusive()
+    }
+
     /// Applies a push, unless it was applied before. The response is the same in both cases.
     ///
     /// # Errors

@@ -25,12 +25,12 @@ use prost::Message as _;
 use proto::cluster;
 use ring::{MemberState, RingView};
 use server::authentication::PeerIdentity;
-use server::grpc::{MessageBody, call_routes, unary};
+use server::grpc::{MessageBody, accept_call, call_routes, unary};
 use server::memory_budget::INITIAL_RESERVATION_BYTES;
 use server::nodes::{
     NODE_PUSH, NODE_PUSH_ALL, NODE_TAKE_ALL_EDGES, NODE_TAKE_EDGES, NotApplied, PushMetadata,
 };
-use server::{MemoryBudget, NodeAuthentication, RequestMemory, Tenancy};
+use server::{DirectRoute, MemoryBudget, NodeAuthentication, RequestMemory, Tenancy};
 use telemetry::LogThrottle;
 use tokio::task::yield_now;
 use tonic::Status;
@@ -143,6 +143,19 @@ impl NodePushService {
         ))
     }
 
+    /// Returns the methods for pushes as direct routes.
+    pub fn direct_routes(&self, max_push_bytes: usize) -> [DirectRoute; 2] {
+        [NODE_PUSH, NODE_PUSH_ALL].map(|path| {
+            let pushes = self.clone();
+            DirectRoute::new(path, move |request| {
+                let pushes = pushes.clone();
+                accept_call(request, max_push_bytes, |parts, body| {
+                    pushes.call(parts, body)
+                })
+            })
+        })
+    }
+
     async fn call(
         self,
         parts: Parts,
@@ -173,6 +186,11 @@ impl NodePushService {
             }
             // Metadata of another version. Another generator may be able to read it.
             let metadata = metadata.map_err(|error| Status::unimplemented(error.to_string()))?;
+            let instance = self.0.dependencies.generator.tenants.get(&metadata.tenant);
+            if instance.is_none_or(|instance| instance.push_may_block()) {
+                // The connection must go on answering pings, and the pushes of other tenants.
+                server::leave_connection_task().await;
+            }
             // The runtime's clock, because tests simulate time.
             let now = tokio::time::Instant::now().into_std();
             if path == NODE_PUSH_ALL {

@@ -25,6 +25,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::authentication::PeerIdentity;
 use crate::connection_io::{ConnectionIo, Protocol};
+use crate::connection_task::{AcceptedRequests, ConnectionTask};
 use crate::direct_route::ListenerRoutes;
 use crate::listener::ServeOptions;
 use crate::peer_address::PeerAddress;
@@ -72,7 +73,7 @@ pub(crate) struct Connections {
     pub(crate) abort: Shutdown,
     /// Reads the rest of request bodies that were not read to their end.
     pub(crate) body_drain: BodyDrain,
-    /// Spawns the HTTP/2 requests.
+    /// Spawns the HTTP/2 requests that need a task of their own.
     pub(crate) unstarted_requests: UnstartedRequests,
 }
 
@@ -123,6 +124,7 @@ impl Connections {
         let max_age = options
             .max_connection_age
             .map(|age| with_jitter(age, number));
+        let task = ConnectionTask::new(self.unstarted_requests.clone());
         let ended = match (protocol, options.http2_idle_timeout) {
             (Protocol::Http1, _) => {
                 let expires = max_age.map(|age| tokio::time::Instant::now() + age);
@@ -130,20 +132,21 @@ impl Connections {
                     move |response| Ok::<_, Infallible>(close_if_expired(response, expires));
                 let service = service_fn(move |request| call(request).map(finish));
                 let connection = http1(options).serve_connection(io, service);
-                self.drive(connection, began, pending(), None).await
+                self.drive(task, connection, began, pending(), None).await
             }
             (Protocol::Http2, None) => {
                 let service = service_fn(move |request| call(request).map(Ok::<_, Infallible>));
-                let connection = self.http2().serve_connection(io, service);
-                self.drive(connection, began, pending(), max_age).await
+                let connection = self.http2(&task).serve_connection(io, service);
+                self.drive(task, connection, began, pending(), max_age)
+                    .await
             }
             (Protocol::Http2, Some(limit)) => {
                 let in_flight = RequestsInFlight::new();
                 let counted = in_flight.clone();
                 let service = service_fn(move |request| counted.clone().count(call(request)));
-                let connection = self.http2().serve_connection(io, service);
+                let connection = self.http2(&task).serve_connection(io, service);
                 let idle = in_flight.idle_for(limit);
-                self.drive(connection, began, idle, max_age).await
+                self.drive(task, connection, began, idle, max_age).await
             }
         };
         if let Err(error) = ended {
@@ -160,9 +163,9 @@ impl Connections {
         sleep_until(began + FIRST_REQUEST_TIMEOUT).await;
     }
 
-    fn http2(&self) -> http2::Builder<UnstartedRequests> {
+    fn http2(&self, task: &ConnectionTask) -> http2::Builder<AcceptedRequests> {
         let options = &self.options;
-        let mut builder = http2::Builder::new(self.unstarted_requests.clone());
+        let mut builder = http2::Builder::new(task.executor());
         builder
             .timer(TokioTimer::new())
             .initial_stream_window_size(HTTP2_WINDOW)
@@ -181,6 +184,7 @@ impl Connections {
     /// `idle` is ready, or at `max_age`.
     async fn drive<C: GracefulConnection>(
         &self,
+        mut task: ConnectionTask,
         connection: C,
         began: tokio::time::Instant,
         idle: impl Future<Output = ()>,
@@ -188,7 +192,7 @@ impl Connections {
     ) -> Result<(), C::Error> {
         let mut connection = pin!(connection);
         let grace = tokio::select! {
-            ended = connection.as_mut() => return ended,
+            ended = task.run(connection.as_mut()) => return ended,
             () = self.drained(began) => None,
             () = idle => None,
             () = sleep_or_never(max_age) => {
@@ -197,7 +201,7 @@ impl Connections {
         };
         connection.as_mut().graceful_shutdown();
         tokio::select! {
-            ended = connection => ended,
+            ended = task.run(connection) => ended,
             () = self.abort.requested() => Ok(()),
             () = sleep_or_never(grace) => Ok(()),
         }

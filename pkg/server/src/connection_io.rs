@@ -9,6 +9,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep};
@@ -29,6 +30,9 @@ const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The most input that is discarded while waiting for the client to close, in bytes.
 const MAX_LINGER_BYTES: usize = 1 << 20;
 
+/// The bytes that one system call reads at least, if there are so many. h2 asks for one frame at a time.
+const READ_AHEAD_BYTES: usize = 64 << 10;
+
 /// The protocol that a client speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
@@ -44,8 +48,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 /// The bytes of one accepted connection.
 pub(crate) struct ConnectionIo {
     transport: Box<dyn Transport>,
-    /// Bytes that were read to detect the protocol. hyper has to read them again.
-    sniffed: Vec<u8>,
+    /// Bytes that were read from the transport, and not yet by hyper. An idle connection has no buffer.
+    unread: BytesMut,
     pacing: ReadPacing,
     stall: WriteStall,
     /// Set once this side is closed.
@@ -84,7 +88,7 @@ impl ConnectionIo {
     pub(crate) fn new(transport: impl Transport + 'static) -> Self {
         Self {
             transport: Box::new(transport),
-            sniffed: Vec::new(),
+            unread: BytesMut::new(),
             pacing: ReadPacing::default(),
             stall: WriteStall::default(),
             linger: None,
@@ -108,15 +112,35 @@ impl ConnectionIo {
 
     /// Reads until it is clear which protocol the client speaks.
     pub(crate) async fn detect_protocol(&mut self) -> io::Result<Protocol> {
-        while self.sniffed.len() < HTTP2_PREFACE.len() {
-            let missing = HTTP2_PREFACE.len() - self.sniffed.len();
+        while self.unread.len() < HTTP2_PREFACE.len() {
+            let missing = HTTP2_PREFACE.len() - self.unread.len();
             let mut start = (&mut self.transport).take(missing as u64);
-            let read = start.read_buf(&mut self.sniffed).await?;
-            if read == 0 || !HTTP2_PREFACE.starts_with(&self.sniffed) {
+            let read = start.read_buf(&mut self.unread).await?;
+            if read == 0 || !HTTP2_PREFACE.starts_with(&self.unread) {
                 return Ok(Protocol::Http1);
             }
         }
         Ok(Protocol::Http2)
+    }
+
+    /// Reads into `out` if that is large, and otherwise into `unread`.
+    fn poll_transport(
+        &mut self,
+        context: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.pacing.poll(context));
+        let read = if out.remaining() >= READ_AHEAD_BYTES {
+            pin!(self.transport.read_buf(out)).poll(context)
+        } else {
+            self.unread.reserve(READ_AHEAD_BYTES);
+            pin!(self.transport.read_buf(&mut self.unread)).poll(context)
+        }?;
+        self.pacing.record(match read {
+            Poll::Ready(bytes) => Some(bytes),
+            Poll::Pending => None,
+        });
+        read.map(Ok)
     }
 }
 
@@ -205,17 +229,18 @@ impl AsyncRead for ConnectionIo {
         context: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.sniffed.is_empty() {
-            let taken = self.sniffed.len().min(out.remaining());
-            out.put_slice(self.sniffed.drain(..taken).as_slice());
-            return Poll::Ready(Ok(()));
+        let io = &mut *self;
+        if io.unread.is_empty() {
+            let read = io.poll_transport(context, out);
+            if read.is_pending() {
+                io.unread = BytesMut::new();
+            }
+            ready!(read)?;
         }
-        ready!(self.pacing.poll(context));
-        let before = out.filled().len();
-        let read = Pin::new(&mut self.transport).poll_read(context, out);
-        let received = read.is_ready().then(|| out.filled().len() - before);
-        self.pacing.record(received);
-        read
+        let taken = io.unread.len().min(out.remaining());
+        out.put_slice(io.unread.split_at(taken).0);
+        io.unread.advance(taken);
+        Poll::Ready(Ok(()))
     }
 }
 

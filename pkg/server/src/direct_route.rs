@@ -2,6 +2,7 @@
 //!
 //! The router clones and boxes each of its layers for each request, which costs more than a few spans do. A direct
 //! route calls the same checks one after the other. The router must have the route as well, for other methods.
+//! Only requests to direct routes stay in the task of their connection.
 
 use std::fmt;
 use std::pin::Pin;
@@ -11,12 +12,12 @@ use std::task::{Context, Poll};
 use axum::Router;
 use axum::extract::Request;
 use axum::response::Response;
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::Method;
 use tower::ServiceExt as _;
 
 use crate::authentication::{AccessControl, Authentication, RequiredAccess};
+use crate::connection_task::leave_connection_task;
 use crate::request_metrics::{RequestMetrics, RouteMetrics};
 use crate::tenancy::Tenancy;
 
@@ -125,12 +126,14 @@ impl ListenerRoutes {
         };
         ResponseFuture(match self.direct.iter().find(is_it) {
             Some(route) => Box::pin(Arc::clone(route).call(request)),
-            None => Box::pin(
-                self.router
-                    .clone()
-                    .oneshot(request)
-                    .map(|Ok(response)| response),
-            ),
+            None => {
+                let router = self.router.clone();
+                Box::pin(async move {
+                    leave_connection_task().await;
+                    let Ok(response) = router.oneshot(request).await;
+                    response
+                })
+            }
         })
     }
 }

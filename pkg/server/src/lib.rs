@@ -25,6 +25,7 @@ pub mod udp_listener;
 
 mod connection;
 mod connection_io;
+mod connection_task;
 mod connections_per_client;
 mod decompression;
 mod direct_route;
@@ -35,6 +36,7 @@ mod unstarted_requests;
 
 pub use authentication::{Authentication, AuthenticationConfig};
 pub use body_reader::{BodyError, read_body, read_held_body};
+pub use connection_task::leave_connection_task;
 pub use cors::CorsConfig;
 pub use cpu_fair_queue::{CpuFairQueue, CpuQuota};
 pub use direct_route::{DirectRoute, ListenerRoutes};

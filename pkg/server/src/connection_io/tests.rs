@@ -164,3 +164,17 @@ async fn client_has_time_to_close_its_side_of_a_closed_connection() {
         end.await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn short_reads_come_from_a_buffer_that_an_idle_connection_frees() {
+    let (mut client, server) = tokio::io::duplex(READ_AHEAD_BYTES);
+    let mut io = ConnectionIo::new(server);
+    client.write_all(b"first second").await.unwrap();
+    let mut word = [0; 6];
+    io.read_exact(&mut word).await.unwrap();
+    assert_eq!((&word, &*io.unread), (b"first ", &b"second"[..]));
+    io.read_exact(&mut word).await.unwrap();
+    assert_eq!(&word, b"second");
+    assert!(poll_immediate(io.read(&mut word)).await.is_none());
+    assert_eq!(io.unread.capacity(), 0);
+}

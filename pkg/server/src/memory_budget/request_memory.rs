@@ -10,7 +10,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{JoinError, spawn_blocking};
 
 use super::{MemoryBudget, MemoryReservation, Overloaded};
+use crate::connection_task::leave_connection_task;
 use crate::cpu_fair_queue::{ConnectionReads, CpuPermit};
+
+/// The size in bytes from which a request is processed in a task of its own. It takes about half a
+/// millisecond, for which the other requests of its connection would wait.
+const OWN_TASK_BYTES: u64 = 512 << 10;
 
 /// The memory reservation of a request, shared by everything that reads it. Cloning is cheap.
 ///
@@ -94,7 +99,16 @@ impl RequestMemory {
     ///
     /// Returns at once if the request has no reservation, or has waited before.
     pub fn wait_for_cpu(&self) -> impl Future<Output = ()> + use<> {
-        self.cpu_permit()
+        let permit = self.cpu_permit();
+        let reservation = self.0.reservation.get();
+        let is_long =
+            reservation.is_some_and(|it| it.bytes.load(Ordering::Relaxed) >= OWN_TASK_BYTES);
+        async move {
+            if is_long {
+                leave_connection_task().await;
+            }
+            permit.await;
+        }
     }
 
     /// Requests the CPU permit, as [`RequestMemory::wait_for_cpu`].
