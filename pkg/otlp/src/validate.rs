@@ -37,36 +37,22 @@ pub struct Checked {
 
 /// The number of rejected spans by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RejectedSpans {
-    /// [`SpanRejection::InvalidTraceId`].
-    pub invalid_trace_id: u64,
-    /// [`SpanRejection::InvalidSpanId`].
-    pub invalid_span_id: u64,
-    /// [`SpanRejection::MalformedSpan`].
-    pub malformed: u64,
-}
+pub struct RejectedSpans([u64; <SpanRejection as strum::VariantArray>::VARIANTS.len()]);
 
+#[expect(clippy::indexing_slicing, reason = "each reason has an element")]
 impl RejectedSpans {
     /// Returns the number of all rejected spans.
     pub fn total(self) -> u64 {
-        self.invalid_trace_id + self.invalid_span_id + self.malformed
+        self.0.iter().sum()
     }
 
     /// Returns the number of spans that were rejected for one reason.
     pub fn count(self, reason: SpanRejection) -> u64 {
-        match reason {
-            SpanRejection::InvalidTraceId => self.invalid_trace_id,
-            SpanRejection::InvalidSpanId => self.invalid_span_id,
-            SpanRejection::MalformedSpan => self.malformed,
-        }
+        self.0[reason as usize]
     }
 
     fn add(&mut self, reason: SpanRejection) {
-        match reason {
-            SpanRejection::InvalidTraceId => self.invalid_trace_id += 1,
-            SpanRejection::InvalidSpanId => self.invalid_span_id += 1,
-            SpanRejection::MalformedSpan => self.malformed += 1,
-        }
+        self.0[reason as usize] += 1;
     }
 }
 
@@ -229,14 +215,7 @@ mod tests {
         let checked = check(&bytes).unwrap();
         assert_eq!(
             (checked.spans, checked.rejected),
-            (
-                7,
-                RejectedSpans {
-                    invalid_trace_id: 3,
-                    invalid_span_id: 2,
-                    malformed: 0
-                }
-            )
+            (7, RejectedSpans([3, 2, 0]))
         );
         let kept = ExportTraceServiceRequest::decode(&checked.rewritten.unwrap()[..]).unwrap();
         assert_eq!(kept, request(good.to_vec()));

@@ -10,6 +10,7 @@ use proto::otlp::trace::{ResourceSpans, ScopeSpans, Span, Status};
 use serde_json::{Map, Value as Json, json};
 
 use super::*;
+use crate::validate::SpanRejection;
 
 mod generated_requests;
 
@@ -37,7 +38,10 @@ fn first_error(span: &str) -> JsonError {
     let read = to_protobuf(one_span(&format!("{good},{span},{good}")).as_bytes()).unwrap();
     let checked = crate::validate::check(&read.request).unwrap();
     assert_eq!(
-        (checked.spans, checked.rejected.malformed),
+        (
+            checked.spans,
+            checked.rejected.count(SpanRejection::MalformedSpan)
+        ),
         (3, 1),
         "{span}"
     );

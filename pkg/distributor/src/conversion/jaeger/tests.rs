@@ -8,6 +8,8 @@ use proto::otlp::trace::status::StatusCode as Code;
 
 use super::super::ThriftEncoding;
 use super::super::test_helpers::{all_spans, decode, map, single_span, text, texts};
+use otlp::validate::SpanRejection;
+
 use super::*;
 
 mod thrift_writer;
@@ -353,7 +355,13 @@ fn invalid_span_is_rejected_and_others_accepted() {
     let request = field(&[&good, &broken, &good].map(|span| field(span)).concat());
     let written = post_spans(&request).unwrap();
     let checked = otlp::validate::check(&written).unwrap();
-    assert_eq!((checked.spans, checked.rejected.malformed), (3, 1));
+    assert_eq!(
+        (
+            checked.spans,
+            checked.rejected.count(SpanRejection::MalformedSpan)
+        ),
+        (3, 1)
+    );
     assert!(post_spans(b"\x0a\x05\x0a").is_err());
 }
 

@@ -9,6 +9,8 @@ use proto::zipkin;
 use serde_json::{Value as Json, json};
 
 use super::super::test_helpers::{all_spans, decode, hex, map, single_span, text, texts};
+use otlp::validate::SpanRejection;
+
 use super::*;
 
 mod generated_spans;
@@ -284,7 +286,13 @@ fn invalid_span_is_rejected_and_others_accepted() {
     for convert in [v1_json, v2_json] {
         let written = convert(body.as_bytes(), Options::default()).unwrap();
         let checked = otlp::validate::check(&written).unwrap();
-        assert_eq!((checked.spans, checked.rejected.malformed), (5, 3));
+        assert_eq!(
+            (
+                checked.spans,
+                checked.rejected.count(SpanRejection::MalformedSpan)
+            ),
+            (5, 3)
+        );
     }
     let span = zipkin::Span {
         trace_id: hex(TRACE),
@@ -295,7 +303,13 @@ fn invalid_span_is_rejected_and_others_accepted() {
     body.extend(b"\x0a\x02\x0a\x05");
     let written = list_of_spans(&body, Options::default()).unwrap();
     let checked = otlp::validate::check(&written).unwrap();
-    assert_eq!((checked.spans, checked.rejected.malformed), (2, 1));
+    assert_eq!(
+        (
+            checked.spans,
+            checked.rejected.count(SpanRejection::MalformedSpan)
+        ),
+        (2, 1)
+    );
 }
 
 #[test]
@@ -335,7 +349,7 @@ fn rejected_spans_take_little_memory() {
     let written = v2_json(body.as_bytes(), Options::default()).unwrap();
     assert!(written.len() <= body.len(), "{}", written.len());
     let checked = otlp::validate::check(&written).unwrap();
-    assert_eq!(checked.rejected.invalid_trace_id, 1_001);
+    assert_eq!(checked.rejected.count(SpanRejection::InvalidTraceId), 1_001);
 }
 
 #[test]
