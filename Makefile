@@ -36,6 +36,8 @@ programs: export MALLOC_CONF ?= thp:always,metadata_thp:always
 # spanmill compresses only with the fastest strategy of zstd. The others are not built.
 ZSTD_STRATEGIES := DFAST GREEDY LAZY LAZY2 BTLAZY2 BTOPT BTULTRA
 programs: export CFLAGS += $(ZSTD_STRATEGIES:%=-DZSTD_EXCLUDE_%_BLOCK_COMPRESSOR)
+# One decoder instead of several variants: https://github.com/facebook/zstd/tree/dev/lib#modular-build
+programs: export CFLAGS += -DDYNAMIC_BMI2=0 -DHUF_FORCE_DECOMPRESS_X1 -DZSTD_FORCE_DECOMPRESS_SEQUENCES_SHORT
 # One call for all programs: separate calls would enable different features of shared dependencies, and build
 # them again. Two more jobs than CPUs let the app crate start while large crates are still compiled.
 programs: export CARGO_BUILD_JOBS ?= $(shell echo $$(($$(nproc) + 2)))
