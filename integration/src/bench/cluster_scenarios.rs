@@ -78,7 +78,12 @@ async fn measure_cluster(args: &Args, nodes: &Nodes<'_>, count: u8) -> anyhow::R
     let generators = generators?;
     settled(&all(&distributor, &generators), count.into()).await?;
     let of_all: Vec<&Node> = generators.iter().collect();
-    measure(args, nodes.tenants, &distributor, &of_all).await
+    let measured = measure(args, nodes.tenants, &distributor, &of_all).await;
+    // The next cluster uses the same addresses.
+    for node in generators.into_iter().chain([distributor]) {
+        node.kill().await?;
+    }
+    measured
 }
 
 /// Measures the CPU seconds for a million spans in a single process at full speed.
