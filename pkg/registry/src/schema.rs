@@ -108,6 +108,8 @@ pub struct Schema {
     width: usize,
     series: u64,
     limits_labels: bool,
+    /// Whether merging a row takes more than adding up its cells.
+    pub(crate) has_gauges_or_natives: bool,
     /// The labels that overflow series keep: first those with the names of services.
     overflow_labels: Vec<String>,
     /// The number of labels with the names of services, at most two.
@@ -168,6 +170,7 @@ impl Schema {
                 cells += NATIVE_CELLS;
                 series += 1;
             }
+            schema.has_gauges_or_natives |= native.is_some() || metric.kind == MetricKind::Gauge;
             schema.metrics.push(Column {
                 bit: 1 << schema.metrics.len(),
                 cells: schema.width..schema.width + cells,

@@ -201,6 +201,9 @@ impl Table {
         for (total, delta) in slot.row.iter_mut().zip(cells) {
             *total += delta;
         }
+        if !self.schema.has_gauges_or_natives {
+            return Some(slot);
+        }
         for column in self.schema.columns() {
             if matches!(column.metric.kind, MetricKind::Gauge) {
                 overwrite(slot.row, cells, &column.cells);
