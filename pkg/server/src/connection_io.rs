@@ -1,4 +1,4 @@
-//! Reads and writes the bytes of a client's connection, over TCP or TLS.
+//! Reads and writes the bytes of a client's connection, over TCP or TLS, with a read-ahead buffer.
 //!
 //! Besides that, it detects whether the client speaks HTTP/1 or HTTP/2, lets other connections go
 //! first while the CPUs are busy, closes a connection whose client does not read, and closes

@@ -38,7 +38,7 @@ impl Drop for Unstarted {
     }
 }
 
-/// hyper hands each HTTP/2 request to this executor.
+/// Spawns a request that leaves its connection's task.
 impl<F> Executor<F> for UnstartedRequests
 where
     F: Future<Output = ()> + Send + 'static,

@@ -178,7 +178,7 @@ impl Cluster {
             }
             process.is_dead.store(true, Ordering::SeqCst);
             self.world.close_socket(node.address());
-            // Ends its tasks. Nobody hears the announcement, because the socket is closed.
+            // Ends its tasks. The closed socket keeps the announcement from other nodes.
             TaskGroup::new().spawn("crash", async move { process.ring.leave().await });
         }
     }
