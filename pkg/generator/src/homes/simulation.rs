@@ -1,18 +1,20 @@
 //! A deterministic simulation of homes in virtual time.
 //!
-//! Generators are the production code. The network, gossip, distributors and the receiver are models. A seed
-//! selects what the operator does and what fails. `SPANMILL_SIMULATION_SEEDS=FIRST..END` selects the seeds.
+//! Generators are the production code. The network, gossip, distributors, the receiver and the scraper are models.
+//! A seed selects what the operator does and what fails. `SPANMILL_SIMULATION_SEEDS=FIRST..END` selects the seeds.
 
 mod cluster;
 mod network;
 mod node;
 mod receiver;
+mod scenario;
+mod scraper;
 
 use std::ops::Range;
 
 use ring::{Member, MemberState, Role};
 
-use self::cluster::run;
+use self::scenario::{Scenario, run};
 
 const SEEDS: Range<u64> = 0..500;
 
@@ -37,6 +39,27 @@ enum Bug {
     ConfirmsRejectedIncrements,
     /// A generator does not wait for the others after all have stopped.
     DoesNotWaitAfterARestart,
+    /// A helper applies the tenant's limit to its own label sets.
+    HelperAppliesTheLimit,
+    /// A generator does not tell the others which home it has chosen for a large tenant.
+    KeepsItsChoiceOfHome,
+    /// A scrape gets the counts of the generator that it reaches.
+    AnswersScrapesItself,
+    /// A scrape gets values that no other generator has yet.
+    AnswersScrapesBeforeTheCopy,
+    /// A generator of a version without homes is taken for a possible home.
+    OldGeneratorBecomesHome,
+}
+
+impl Bug {
+    /// Returns the only scenario in which it can have an effect, if there is just one.
+    fn scenario(self) -> Option<Scenario> {
+        match self {
+            Self::KeepsItsChoiceOfHome => Some(Scenario::Imbalance),
+            Self::OldGeneratorBecomesHome => Some(Scenario::Upgrade),
+            _ => None,
+        }
+    }
 }
 
 /// Returns an active generator.
@@ -77,7 +100,7 @@ fn every_tenant_has_one_writer_whatever_happens() {
 
 #[test]
 fn same_seed_is_the_same_simulation() {
-    for seed in 0..6 {
+    for seed in 0..10 {
         assert_eq!(run(seed, None), run(seed, None), "seed {seed}");
     }
 }
@@ -94,6 +117,11 @@ fn planted_bugs_are_found() {
         (Bug::MovesBeforeDelivery, "out of order"),
         (Bug::ConfirmsRejectedIncrements, "lost"),
         (Bug::DoesNotWaitAfterARestart, "falls"),
+        (Bug::HelperAppliesTheLimit, "in the overflow series"),
+        (Bug::KeepsItsChoiceOfHome, "stays on the busy generator"),
+        (Bug::AnswersScrapesItself, "scraped"),
+        (Bug::AnswersScrapesBeforeTheCopy, "scraped"),
+        (Bug::OldGeneratorBecomesHome, "no samples"),
     ] {
         let has_symptom = |seed: &u64| {
             run(*seed, Some(bug))
@@ -101,7 +129,8 @@ fn planted_bugs_are_found() {
                 .iter()
                 .any(|it| it.contains(symptom))
         };
-        let found = { SEEDS }.find(has_symptom);
+        let shows_it = |seed: &u64| bug.scenario().is_none_or(|it| it == Scenario::of(*seed));
+        let found = SEEDS.filter(shows_it).find(has_symptom);
         println!("{bug:?} is found with seed {found:?}");
         assert!(found.is_some(), "{bug:?} is not found");
     }

@@ -1,5 +1,6 @@
-//! Runs the scenario of a seed, and checks its result.
+//! A simulated cluster: its time, its nodes, their gossip, and the spans of two tenants.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -8,90 +9,60 @@ use model::{Push, TenantId, next_collection_ms};
 use prost::Message as _;
 use proto::otlp::collector::ExportTraceServiceRequest;
 use proto::otlp::trace::{ResourceSpans, ScopeSpans, Span};
-use ring::{MemberState, Shard};
+use ring::{MemberState, Shard, ShardSettings};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Bug;
 use super::network::InFlight;
-use super::node::{COLLECTION_INTERVAL_MS, DEAD_MS, Node};
+use super::node::{COLLECTION_INTERVAL_MS, Node};
 use super::receiver::{Receiver, Spool};
+use super::scraper::Scraper;
 use crate::homes::HomeMetrics;
+use crate::instance::limits;
 
 const STEP_MS: u64 = 25;
 /// The interval of gossip, ticks and pushes. Each tenant sends one span in it.
-const TICK_MS: u64 = 100;
+pub(super) const TICK_MS: u64 = 100;
+
+/// The settings of one run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Options {
+    pub(super) bug: Option<Bug>,
+    /// The `max_active_series` of the tenants; 0 for none.
+    pub(super) series_limit: u64,
+    pub(super) has_scraper: bool,
+}
 
 #[derive(Debug)]
 pub(super) struct Cluster {
     seed: u64,
     draws: u64,
-    pub(super) bug: Option<Bug>,
+    pub(super) options: Options,
     begin: Instant,
     pub(super) now_ms: u64,
     pub(super) nodes: Vec<Node>,
     pub(super) calls: Vec<InFlight>,
     pub(super) loss_percent: u64,
-    receiver: Receiver,
-    is_receiver_down: bool,
+    pub(super) receiver: Receiver,
+    pub(super) is_receiver_down: bool,
     /// The first tenant has one generator, the second uses all.
-    tenants: [TenantId; 2],
-    is_sending: bool,
-    sent: u64,
+    pub(super) tenants: [TenantId; 2],
+    pub(super) is_sending: bool,
+    /// The number of spans of each tenant and span name that generators with homes have got.
+    pub(super) sent: BTreeMap<(TenantId, String), u64>,
+    pub(super) scraper: Scraper,
     /// A push that a home has applied, which a client may repeat. Only in scenarios without failures.
     repeatable: Option<Push>,
-    repeats: bool,
+    pub(super) repeats: bool,
     /// The number of spans that the failures may lose.
-    may_lose: u64,
+    pub(super) may_lose: u64,
     /// The part of those that a crash loses, which no generator can count.
-    may_lose_unnoticed: u64,
-    log: Vec<String>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Outcome {
-    pub(super) violations: Vec<String>,
+    pub(super) may_lose_unnoticed: u64,
     pub(super) log: Vec<String>,
 }
 
-/// Runs the simulation of a seed.
-pub(super) fn run(seed: u64, bug: Option<Bug>) -> Outcome {
-    let directory = tempfile::tempdir_in("/dev/shm")
-        .or_else(|_| tempfile::tempdir())
-        .unwrap();
-    let mut cluster = Cluster::new(seed, bug, directory.path());
-    for number in 0..cluster.nodes.len().min(3 + (seed / 4 % 3) as usize) {
-        cluster.start(number);
-    }
-    cluster.wait(600);
-    cluster.is_sending = true;
-    cluster.wait(3_000);
-    let kind = seed % 4;
-    cluster.repeats = kind < 2;
-    cluster.loss_percent = if kind == 1 { 20 } else { 0 };
-    for _ in 0..3 {
-        match kind {
-            0 => cluster.change(false),
-            1 => cluster.change(true),
-            _ => cluster.fail(),
-        }
-    }
-    cluster.loss_percent = 0;
-    cluster.wait(2_000);
-    cluster.is_sending = false;
-    // A lost claim takes ten seconds to time out.
-    cluster.wait(4 * COLLECTION_INTERVAL_MS + if kind == 1 { 10_000 } else { 0 });
-    let gap_ms = cluster.receiver.longest_gap_ms;
-    if kind == 0 && gap_ms > COLLECTION_INTERVAL_MS + 2_000 {
-        cluster
-            .receiver
-            .violations
-            .push(format!("a tenant has no samples for {gap_ms} ms"));
-    }
-    cluster.check_totals()
-}
-
 impl Cluster {
-    fn new(seed: u64, bug: Option<Bug>, directory: &Path) -> Self {
+    pub(super) fn new(seed: u64, options: Options, directory: &Path) -> Self {
         let nodes = (0..5).map(|number: usize| Node {
             number,
             skew_ms: xxh3_64_with_seed(&[number as u8], seed) % 2_500,
@@ -99,13 +70,15 @@ impl Cluster {
             process: None,
             is_frozen: false,
             is_cut_off: false,
-            spool: Spool::new(bug == Some(Bug::MovesBeforeDelivery)),
+            is_old: false,
+            other_load: 0.0,
+            spool: Spool::new(options.bug == Some(Bug::MovesBeforeDelivery)),
             metrics: HomeMetrics::default(),
         });
         Self {
             seed,
             draws: 0,
-            bug,
+            options,
             begin: Instant::now(),
             now_ms: 0,
             nodes: nodes.collect(),
@@ -116,7 +89,8 @@ impl Cluster {
             tenants: ["small", "large"]
                 .map(|name| TenantId::parse(&format!("{name}-{seed}")).unwrap()),
             is_sending: false,
-            sent: 0,
+            sent: BTreeMap::new(),
+            scraper: Scraper::default(),
             repeatable: None,
             repeats: false,
             may_lose: 0,
@@ -135,96 +109,43 @@ impl Cluster {
             + xxh3_64_with_seed(&self.draws.to_le_bytes(), self.seed) % (range.end - range.start)
     }
 
-    fn note(&mut self, what: &str, number: usize) {
-        self.log
-            .push(format!("{} ms: {what} node {number}", self.now_ms));
-    }
-
     /// Returns the generators with a process.
-    fn started(&self) -> Vec<usize> {
+    pub(super) fn started(&self) -> Vec<usize> {
         (1..self.nodes.len())
             .filter(|number| self.nodes[*number].process.is_some())
             .collect()
     }
 
-    fn pick(&mut self, among: &[usize]) -> usize {
+    pub(super) fn pick(&mut self, among: &[usize]) -> usize {
         among[self.random(0..among.len() as u64) as usize]
     }
 
-    /// Does what an operator does. `is_rough` adds changes that interrupt the samples.
-    fn change(&mut self, is_rough: bool) {
-        let started = self.started();
-        let number = self.pick(&started);
-        let absent = (1..self.nodes.len()).find(|number| !started.contains(number));
-        match (self.random(0..if is_rough { 7 } else { 4 }), absent) {
-            (0, Some(absent)) => self.start(absent),
-            (1, _) if started.len() > 2 => self.stop(&[number]),
-            (2 | 4 | 5, _) => {
-                self.is_receiver_down = is_rough && self.random(0..2) == 0;
-                self.wait_between(0..2_500);
-                self.note("read-only:", number);
-                self.nodes[number].process.as_mut().unwrap().member.state = MemberState::ReadOnly;
-                self.wait_between(500..4_000);
-                self.nodes[number].process.as_mut().unwrap().member.state = MemberState::Active;
-                self.wait_between(0..2_500);
-                self.is_receiver_down = false;
-            }
-            (6, _) => {
-                self.stop(&started);
-                self.wait(3_000);
-                for number in started {
-                    self.start(number);
-                    self.wait_between(0..2_000);
-                }
-            }
-            _ => {
-                self.stop(&[number]);
-                self.wait_between(0..3_000);
-                self.start(number);
-            }
-        }
-        self.wait_between(1_000..3_000);
-    }
-
-    /// Lets a generator fail and return.
-    fn fail(&mut self) {
-        let started = self.started();
-        let number = self.pick(&started);
-        // Both tenants may lose what arrived since their last copy, and until the failure is detected.
-        let spans = 2 * (COLLECTION_INTERVAL_MS + DEAD_MS + 2 * TICK_MS) / TICK_MS;
-        self.may_lose += spans;
-        let kind = self.random(0..3);
-        self.note(
-            ["crash of", "freeze of", "partition of"][kind as usize],
-            number,
-        );
-        match kind {
-            0 => {
-                self.may_lose_unnoticed += spans;
-                self.nodes[number].process = None;
-            }
-            1 => self.nodes[number].is_frozen = true,
-            _ => self.nodes[number].is_cut_off = true,
-        }
-        self.wait_between(100..7_000);
-        self.note("return of", number);
-        (self.nodes[number].is_frozen, self.nodes[number].is_cut_off) = (false, false);
-        if kind == 0 {
-            self.start(number);
-        }
-        self.wait_between(4_000..6_000);
-    }
-
-    fn start(&mut self, number: usize) {
+    pub(super) fn start(&mut self, number: usize) {
         self.note("start of", number);
-        let (now_ms, now, bug) = (self.now_ms, self.now(), self.bug);
-        self.nodes[number].start(now_ms, now, bug);
+        let (now_ms, now) = (self.now_ms, self.now());
+        self.nodes[number].start(now_ms, now, self.options);
         // As in production, it becomes ready only when it has heard of the others.
         self.gossip(100);
     }
 
+    /// Lets the tenants send. From now on the receiver expects their samples.
+    pub(super) fn start_sending(&mut self) {
+        self.is_sending = true;
+        for tenant in &self.tenants {
+            self.receiver.expect(tenant, self.now_ms);
+        }
+    }
+
+    /// Ends a process, and lets the others know it.
+    pub(super) fn remove(&mut self, number: usize) {
+        self.nodes[number].process = None;
+        for process in self.nodes.iter_mut().flat_map(|node| &mut node.process) {
+            process.known.remove(&number);
+        }
+    }
+
     /// Stops generators as planned, and waits for their end.
-    fn stop(&mut self, numbers: &[usize]) {
+    pub(super) fn stop(&mut self, numbers: &[usize]) {
         for number in numbers {
             self.note("stop of", *number);
             let process = self.nodes[*number].process.as_mut().unwrap();
@@ -239,12 +160,12 @@ impl Cluster {
         }
     }
 
-    fn wait_between(&mut self, millis: Range<u64>) {
+    pub(super) fn wait_between(&mut self, millis: Range<u64>) {
         let millis = self.random(millis);
         self.wait(millis);
     }
 
-    fn wait(&mut self, millis: u64) {
+    pub(super) fn wait(&mut self, millis: u64) {
         for _ in 0..millis / STEP_MS {
             self.now_ms += STEP_MS;
             for node in &self.nodes {
@@ -256,6 +177,7 @@ impl Cluster {
                 self.gossip(60);
                 (0..self.nodes.len()).for_each(|number| self.tick(number));
                 self.push();
+                self.scrape();
             }
             self.move_calls();
             // The spools are read in any order.
@@ -272,19 +194,19 @@ impl Cluster {
     fn gossip(&mut self, percent: u64) {
         let pairs = (0..self.nodes.len()).flat_map(|from| (0..5).map(move |to| (from, to)));
         for (from, to) in pairs.filter(|(from, to)| from != to) {
-            let Some(member) = self.nodes[from]
-                .process
-                .as_ref()
-                .map(|it| it.member.clone())
-            else {
+            let Some(sender) = &self.nodes[from].process else {
                 continue;
             };
+            let (member, mut report) = (sender.member.clone(), sender.report.clone());
+            if self.options.bug == Some(Bug::KeepsItsChoiceOfHome) {
+                report.tenants.iter_mut().for_each(|it| it.home = None);
+            }
             let is_alive = !self.nodes[from].is_frozen && !self.nodes[from].is_cut_off;
             if self.random(0..100) < percent
                 && !(self.nodes[to].is_frozen || self.nodes[to].is_cut_off)
                 && let Some(process) = &mut self.nodes[to].process
             {
-                process.hear(from, &member, self.now_ms, is_alive);
+                process.hear(from, (member, report), self.now_ms, is_alive);
             }
         }
     }
@@ -299,10 +221,13 @@ impl Cluster {
         let Some(process) = node.process.as_mut().filter(|_| !node.is_frozen) else {
             return;
         };
-        let observation = process.observe(now_ms, self.bug);
+        let observation = process.observe(now_ms, self.options.bug);
         let Some(homes) = process.homes.clone() else {
             return;
         };
+        if now_ms.is_multiple_of(1_000) {
+            process.balance(&self.tenants[0], node.other_load, (now, wall_ms));
+        }
         let interval = Duration::from_millis(COLLECTION_INTERVAL_MS);
         // After a freeze, a collection can run before the first tick.
         for tenant in self.tenants.iter().filter(|_| process.closed_ms.is_none()) {
@@ -325,51 +250,52 @@ impl Cluster {
                 if node.spool.is_empty() && (closed_ms > 3_000 || homes.is_settled(now)) =>
             {
                 homes.save(now);
-                node.process = None;
-                for process in self
-                    .nodes
-                    .iter_mut()
-                    .filter_map(|node| node.process.as_mut())
-                {
-                    process.known.remove(&number);
-                }
+                self.remove(number);
             }
             _ => {}
         }
     }
 
+    /// Returns the generators that accept the pushes of a tenant, in its order as the distributor sees it.
+    pub(super) fn order(&self, tenant: &TenantId) -> Vec<usize> {
+        let placement = self.nodes[0].process.as_ref().unwrap().placement.clone();
+        let homes = Shard::of(placement.clone(), tenant, ShardSettings::default()).homes();
+        let numbers = homes
+            .into_iter()
+            .map(|it| placement.member(it).unwrap().token_seed as usize);
+        numbers
+            .filter(|number| self.nodes[*number].accepting().is_some())
+            .collect()
+    }
+
     /// Pushes a span for each tenant.
     fn push(&mut self) {
-        let placement = self.nodes[0].process.as_ref().unwrap().placement.clone();
-        for index in (0..self.tenants.len())
-            .filter(|_| self.is_sending)
-            .collect::<Vec<_>>()
-        {
-            let tenant = self.tenants[index].clone();
-            let order = Shard::new(placement.clone(), &tenant, 1)
-                .homes()
-                .into_iter();
-            let order = order.map(|it| placement.member(it).unwrap().token_seed as usize);
-            let mut order: Vec<_> = order
-                .filter(|number| self.nodes[*number].accepting().is_some())
-                .collect();
+        if !self.is_sending {
+            return;
+        }
+        for (index, tenant) in self.tenants.clone().into_iter().enumerate() {
+            let mut order = self.order(&tenant);
             // A generator that is cut off may have a distributor on its side.
-            order.extend(
-                self.nodes
-                    .iter()
-                    .filter(|it| it.is_cut_off)
-                    .map(|it| it.number),
-            );
+            let cut_off = self.nodes.iter().filter(|it| it.is_cut_off);
+            order.extend(cut_off.map(|it| it.number));
             let Some(first) = order.first().copied() else {
                 continue;
             };
-            let number = if index == 0 { first } else { self.pick(&order) };
-            let push = self.request(tenant.clone());
-            let repeats = self.repeats && self.random(0..10) == 0;
+            // An old distributor uses all generators for each tenant.
+            let uses_all = index == 1 || self.nodes[0].is_old;
+            let number = if uses_all { self.pick(&order) } else { first };
+            // New series start during the whole run.
+            let name = format!("name-{}", self.random(0..2 + self.now_ms / 4_000));
+            let push = self.request(tenant.clone(), &name);
+            *self.sent.entry((tenant.clone(), name)).or_default() += 1;
+            let repeats = !uses_all && self.repeats && self.random(0..10) == 0;
             let tenants = &self.nodes[number].accepting().unwrap().tenants;
             tenants.push(&push).unwrap().unwrap();
-            self.sent += 1;
-            if index == 0 && repeats && tenants.get(&tenant).unwrap().is_home() {
+            let instance = tenants.get(&tenant).unwrap();
+            if self.options.bug == Some(Bug::HelperAppliesTheLimit) {
+                instance.registry().set_limits(limits(&instance.config()));
+            }
+            if repeats && instance.is_home() {
                 self.repeatable
                     .replace(push)
                     .inspect(|earlier| _ = tenants.push(earlier).unwrap().unwrap());
@@ -377,13 +303,12 @@ impl Cluster {
         }
     }
 
-    fn request(&mut self, tenant: TenantId) -> Push {
+    fn request(&self, tenant: TenantId, name: &str) -> Push {
         let time = self.nodes[0].wall_ms(self.now_ms) * 1_000_000;
         let span = Span {
-            trace_id: u128::from(self.sent + 1).to_be_bytes().into(),
+            trace_id: u128::from(self.now_ms).to_be_bytes().into(),
             span_id: vec![1; 8],
-            // New series start during the whole run.
-            name: format!("name-{}", self.random(0..2 + self.now_ms / 4_000)),
+            name: name.to_owned(),
             start_time_unix_nano: time,
             end_time_unix_nano: time,
             ..Span::default()
@@ -403,31 +328,6 @@ impl Cluster {
             tenant,
             request,
             skip_metrics: false,
-        }
-    }
-
-    fn check_totals(mut self) -> Outcome {
-        let (sent, counted) = (self.sent, self.receiver.spans());
-        let reported: u64 = self
-            .nodes
-            .iter()
-            .map(|node| node.metrics.spans_lost.get())
-            .sum();
-        self.log.push(format!(
-            "{sent} spans sent, {counted} counted, {reported} reported as lost"
-        ));
-        let (lost, mut violations) = (sent.saturating_sub(counted), self.receiver.violations);
-        if counted > sent {
-            violations.push(format!("{} spans are counted twice", counted - sent));
-        }
-        if lost > self.may_lose || lost > reported + self.may_lose_unnoticed {
-            violations.push(format!(
-                "{lost} spans are lost, and {reported} are reported"
-            ));
-        }
-        Outcome {
-            violations,
-            log: self.log,
         }
     }
 }

@@ -98,7 +98,7 @@ impl Cluster {
         let listening = self.nodes[to]
             .process
             .as_ref()
-            .filter(|it| it.closed_ms.is_none());
+            .filter(|it| it.closed_ms.is_none() && it.homes.is_some());
         let response = listening.map(|process| {
             let mut message = HomeRequests::decode(call.call.message.clone()).unwrap();
             let faked: Vec<_> = message
@@ -118,7 +118,7 @@ impl Cluster {
                 }
                 answer
                     .state
-                    .take_if(|_| self.bug == Some(Bug::StartsWithoutTheState));
+                    .take_if(|_| self.options.bug == Some(Bug::StartsWithoutTheState));
                 answer
                     .state
                     .iter_mut()
@@ -142,7 +142,7 @@ impl Cluster {
 
     /// Plants the bug in a request. Returns whether it counts as accepted, whatever the answer is.
     fn spoil_request(&self, kind: &mut Option<Kind>) -> bool {
-        match (self.bug, kind.as_ref().unwrap()) {
+        match (self.options.bug, kind.as_ref().unwrap()) {
             (Some(Bug::SendsBeforeTheCopy), Kind::Copy(state))
                 if state.version.unwrap().number % 2 == 0 =>
             {
@@ -155,7 +155,7 @@ impl Cluster {
     }
 
     fn spoil_state(&self, state: &mut TenantState) {
-        match self.bug {
+        match self.options.bug {
             Some(Bug::ForgetsAppliedIncrements) => state.applied.clear(),
             Some(Bug::ForgetsRecentPushes) => state.pushes.clear(),
             Some(Bug::ForgetsTheLastSampleTime) => {

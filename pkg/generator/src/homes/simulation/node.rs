@@ -6,10 +6,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use model::{Clock, ClusterSeed};
+use model::{Clock, ClusterSeed, TenantId};
 use overrides::{Overrides, Processor, Processors, TenantConfig};
-use ring::{Member, MemberState, Placement, Role};
+use ring::{Balancer, MeasuredTenant, Member, MemberState, NodeReport, Placement, Role};
 
+use super::cluster::Options;
 use super::receiver::Spool;
 use super::{Bug, member};
 use crate::homes::{ClusterIdentity, HomeMetrics, Homes, Observation};
@@ -39,6 +40,10 @@ pub(super) struct Node {
     pub(super) process: Option<Process>,
     pub(super) is_frozen: bool,
     pub(super) is_cut_off: bool,
+    /// Whether it starts with a version without homes. The series of such a generator are not simulated.
+    pub(super) is_old: bool,
+    /// The share of its CPUs that tenants use which cannot move.
+    pub(super) other_load: f64,
     pub(super) spool: Spool,
     /// The metrics of all its processes.
     pub(super) metrics: HomeMetrics,
@@ -46,7 +51,7 @@ pub(super) struct Node {
 
 #[derive(Debug)]
 pub(super) struct Process {
-    /// `None` for the distributor.
+    /// `None` for the distributor and for old generators.
     pub(super) homes: Option<Homes>,
     pub(super) clock: Clock,
     pub(super) member: Member,
@@ -55,19 +60,22 @@ pub(super) struct Process {
     pub(super) closed_ms: Option<u64>,
     pub(super) known: BTreeMap<usize, Heard>,
     pub(super) placement: Arc<Placement>,
+    balancer: Balancer,
+    pub(super) report: NodeReport,
 }
 
 /// The last heartbeat of another node.
 #[derive(Debug)]
 pub(super) struct Heard {
     member: Member,
+    report: NodeReport,
     at_ms: u64,
     count: u32,
 }
 
 impl Node {
     /// Starts a process. Node 0 is the distributor.
-    pub(super) fn start(&mut self, now_ms: u64, now: Instant, bug: Option<Bug>) {
+    pub(super) fn start(&mut self, now_ms: u64, now: Instant, options: Options) {
         let clock = Clock::manual(self.wall_ms(now_ms) * 1_000_000);
         let member = Member {
             incarnation: self.wall_ms(now_ms),
@@ -76,13 +84,17 @@ impl Node {
             } else {
                 Role::Generator
             },
+            can_be_home: !self.is_old,
             ..member(self.number)
         };
-        if bug == Some(Bug::DoesNotWaitAfterARestart) {
+        if options.bug == Some(Bug::DoesNotWaitAfterARestart) {
             let _ = std::fs::remove_file(self.directory.join("generators"));
         }
         self.process = Some(Process {
-            homes: (self.number > 0).then(|| self.homes(&member, &clock, now)),
+            homes: (self.number > 0 && !self.is_old)
+                .then(|| self.homes(&member, &clock, now, options.series_limit)),
+            balancer: Balancer::new(Arc::clone(&member.id), now),
+            report: NodeReport::default(),
             clock,
             member,
             leaving_ms: None,
@@ -92,7 +104,7 @@ impl Node {
         });
     }
 
-    fn homes(&self, member: &Member, clock: &Clock, now: Instant) -> Homes {
+    fn homes(&self, member: &Member, clock: &Clock, now: Instant, series_limit: u64) -> Homes {
         let endpoint = serde_json::json!({"url": "http://receiver.invalid"});
         let mut config = TenantConfig {
             processors: Processors::from_iter([Processor::SpanMetricsCount]),
@@ -101,6 +113,7 @@ impl Node {
             ..TenantConfig::default()
         };
         config.registry.collection_interval = Duration::from_millis(COLLECTION_INTERVAL_MS);
+        config.registry.max_active_series = series_limit;
         let dependencies = Dependencies {
             overrides: Overrides::fixed(config),
             remote_write: None,
@@ -145,18 +158,24 @@ impl Node {
 
 impl Process {
     /// Records a heartbeat of another node. `is_alive` is false if it is only passed on from an earlier time.
-    pub(super) fn hear(&mut self, number: usize, member: &Member, now_ms: u64, is_alive: bool) {
+    pub(super) fn hear(
+        &mut self,
+        number: usize,
+        (member, report): (Member, NodeReport),
+        now_ms: u64,
+        is_alive: bool,
+    ) {
         let before = self
             .known
             .get(&number)
             .filter(|it| it.member.incarnation == member.incarnation);
         if is_alive || before.is_none() {
             let count = before.map_or(0, |it| it.count) + u32::from(is_alive);
-            let member = member.clone();
             self.known.insert(
                 number,
                 Heard {
                     member,
+                    report,
                     at_ms: now_ms,
                     count,
                 },
@@ -164,10 +183,32 @@ impl Process {
         }
     }
 
+    /// Makes its next report. `tenant` uses a tenth of its home, and may move.
+    pub(super) fn balance(&mut self, tenant: &TenantId, other_load: f64, now: (Instant, i64)) {
+        let instance = self.homes.as_ref().unwrap().tenants.get(tenant);
+        let is_home = instance.is_some_and(|instance| instance.is_home());
+        let other = TenantId::parse("other").unwrap();
+        let loads = [(tenant, 0.1 * f64::from(is_home)), (&other, other_load)];
+        let measured = loads.map(|(id, load)| MeasuredTenant {
+            id: id.clone(),
+            load,
+            has_automatic_size: true,
+            is_movable: id == tenant,
+            needs_traces: true,
+        });
+        let others = self.known.values();
+        let others = others.map(|heard| (Arc::clone(&heard.member.id), heard.report.clone()));
+        let others: Vec<_> = others.collect();
+        self.report = self
+            .balancer
+            .report(&measured, &others, &self.placement, now);
+    }
+
     /// Returns the ring as it sees it.
     pub(super) fn observe(&mut self, now_ms: u64, bug: Option<Bug>) -> Observation {
         let others = self.known.values().map(|heard| Member {
             is_alive: heard.count > 2 && now_ms - heard.at_ms <= DEAD_MS,
+            can_be_home: heard.member.can_be_home || bug == Some(Bug::OldGeneratorBecomesHome),
             ..heard.member.clone()
         });
         let mut members: Vec<_> = others.chain([self.member.clone()]).collect();
@@ -184,6 +225,11 @@ impl Process {
                     .or_insert_with(|| Placement::new(members.clone()))
                     .with(members)
             }));
+        }
+        let reports = self.known.values().map(|heard| &heard.report);
+        let assignments = NodeReport::assignments(reports.chain([&self.report]));
+        if *self.placement.assignments() != assignments {
+            self.placement = Arc::new(self.placement.with_assignments(assignments));
         }
         let silent = self
             .known

@@ -9,6 +9,9 @@ use parking_lot::Mutex;
 use crate::homes::Outlet;
 use crate::instance::{HeldSamples, Instance};
 
+/// Stands for the span name of the overflow series.
+const OVERFLOW: &str = "overflow";
+
 /// A sample of the calls of a tenant's span name.
 #[derive(Debug)]
 struct Sample {
@@ -74,6 +77,11 @@ impl Outlet for Spool {
 }
 
 impl Receiver {
+    /// Starts to measure the gaps between the samples of a tenant.
+    pub(super) fn expect(&mut self, tenant: &TenantId, now_ms: u64) {
+        self.arrived_ms.insert(tenant.clone(), now_ms);
+    }
+
     /// Receives all samples of a spool.
     pub(super) fn receive(&mut self, spool: &Spool, writer: usize, now_ms: u64) {
         for Sample {
@@ -101,6 +109,13 @@ impl Receiver {
         }
     }
 
+    /// Returns the span names of a tenant's series with their last values, without the overflow series.
+    pub(super) fn series_of(&self, tenant: &TenantId) -> impl Iterator<Item = (&str, u64)> {
+        let series = self.last.iter();
+        let series = series.filter(move |((of, name), _)| of == tenant && name != OVERFLOW);
+        series.map(|((_, name), point)| (&**name, point.value as u64))
+    }
+
     /// Returns the sum of the last values.
     pub(super) fn spans(&self) -> u64 {
         self.last.values().map(|point| point.value as u64).sum()
@@ -109,7 +124,8 @@ impl Receiver {
 
 impl SampleSink for Sink<'_> {
     fn label_set(&mut self, labels: LabelSet<'_>) {
-        labels.get("span_name").unwrap().clone_into(&mut self.name);
+        let name = labels.get("span_name").unwrap_or(OVERFLOW);
+        name.clone_into(&mut self.name);
     }
 
     fn series(&mut self, _: Series<'_>, points: &[Point], _: Option<Exemplar>) {
