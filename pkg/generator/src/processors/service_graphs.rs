@@ -21,6 +21,7 @@ mod peer_names;
 mod pending_spans;
 mod shard;
 mod shared_roots;
+mod span_index;
 mod span_links;
 
 use model::LabelSetBuf;

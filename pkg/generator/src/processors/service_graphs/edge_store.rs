@@ -32,7 +32,7 @@ const SETTLED_SHARE: usize = 4;
 pub(crate) struct EdgeRules {
     pub(super) wait_ms: i64,
     pub(super) max_items: i64,
-    /// The most settled spans that a shard keeps for later counterparts.
+    /// The most settled spans in a shard that the next push can find.
     pub(super) max_settled: usize,
     /// `pair_any_span_kind`: whether a span with its parent in another service is a call, whatever
     /// the kinds of both are.
@@ -119,11 +119,15 @@ impl EdgeStore {
         let order = Order::of(halves);
         let mut labels = self.label_cache.of(halves, self.items(), describe);
         edges.learn_shared_roots(halves, &labels);
-        for (shard, mut position) in self.shards().iter().zip(order.first) {
-            if position == END {
+        for (shard, start) in self.shards().iter().zip(order.first) {
+            if start == END {
                 continue;
             }
             let mut shard = shard.lock();
+            let list = || order.list(start, halves);
+            shard.prefetch(list().map(|(_, half, hash)| (half, hash)));
+            // Before matching, so that new spans take the places of old ones while these are in the cache.
+            shard.limit_settled(rules.max_settled);
             let before = Counts::of(&shard);
             let room = rules.max_items - self.items();
             let mut matcher = Matcher {
@@ -137,10 +141,8 @@ impl EdgeStore {
             if room < halves.len() as i64 {
                 matcher.expire();
             }
-            while let Some(&(hash, next)) = order.halves.get(position as usize)
-                && let Some(&(mut half)) = halves.get(position as usize)
-            {
-                let labels = labels.get_mut(position as usize).map(std::mem::take);
+            for (position, &(mut half), hash) in list() {
+                let labels = labels.get_mut(position).map(std::mem::take);
                 let id = half.trace_id;
                 half.source = half.source.wrapping_add(first);
                 matcher.offer(
@@ -148,9 +150,7 @@ impl EdgeStore {
                     Trace { id, hash },
                     labels.expected().unwrap_or_default(),
                 );
-                position = next;
             }
-            shard.limit_settled(rules.max_settled);
             self.count(before, &shard);
         }
         self.finish(edges, rules)
@@ -329,6 +329,21 @@ impl Order {
             }
         }
         order
+    }
+
+    /// Returns the half-edges of the list that begins at `start`, with their positions and hashes.
+    #[inline]
+    fn list<'a>(
+        &self,
+        start: u32,
+        halves: &'a [HalfEdge],
+    ) -> impl Iterator<Item = (usize, &'a HalfEdge, TraceHash)> {
+        let mut position = start as usize;
+        std::iter::from_fn(move || {
+            let (hash, next) = *self.halves.get(position)?;
+            let position = std::mem::replace(&mut position, next as usize);
+            Some((position, halves.get(position)?, hash))
+        })
     }
 }
 

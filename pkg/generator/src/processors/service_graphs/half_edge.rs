@@ -25,10 +25,10 @@ impl TraceHash {
     /// Returns the hash of a span of the trace. Both factors depend on a secret of the process, so
     /// that a client cannot choose span ids that collide.
     #[inline]
-    pub(super) fn with(self, span_id: [u8; 8]) -> u64 {
+    pub(super) fn with(self, span_id: [u8; 8]) -> u32 {
         let span = u64::from_ne_bytes(span_id);
         let product = u128::from(self.0 ^ span) * u128::from(self.1 | 1);
-        product as u64 ^ (product >> 64) as u64
+        (product >> 32) as u32 ^ (product >> 64) as u32
     }
 }
 

@@ -129,13 +129,8 @@ impl PendingSpan {
     }
 
     /// Returns the hash of the span in the table of callers.
-    pub(super) fn hash_as_caller(&self) -> u64 {
+    pub(super) fn hash_as_caller(&self) -> u32 {
         TraceHash::of(self.trace_id, KeyHasher::new()).with(self.span_id)
-    }
-
-    /// Returns the hash of the span in the table of callees.
-    pub(super) fn hash_as_callee(&self) -> u64 {
-        TraceHash::of(self.trace_id, KeyHasher::new()).with(self.parent_span_id)
     }
 
     /// Returns whether a filter policy rejected the span.

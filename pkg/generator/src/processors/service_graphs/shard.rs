@@ -1,12 +1,14 @@
 //! One shard of the edge store: the spans of some traces, with hash tables to find them by their
 //! own id and by that of their parent.
 
-use hashbrown::HashTable;
+use std::hint::black_box;
+
 use telemetry::Expected as _;
 
 use super::edge_store::Location;
-use super::half_edge::{Role, TraceHash};
+use super::half_edge::{HalfEdge, Role, TraceHash};
 use super::pending_spans::{PendingSpan, SpanArena, SpanList, flag};
+use super::span_index::SpanIndex;
 
 /// The most internal spans between a server span and its client span.
 const LONGEST_BRIDGE: usize = 64;
@@ -29,9 +31,9 @@ pub(super) struct Trace {
 #[derive(Debug, Default)]
 pub(super) struct Shard {
     /// The positions of spans that can call others, by their own id.
-    callers: HashTable<u32>,
+    callers: SpanIndex,
     /// The positions of spans that can be called, by the id of their parent.
-    callees: HashTable<u32>,
+    callees: SpanIndex,
     spans: SpanArena,
     /// The number of waiting spans that the ledger has not counted yet.
     waiting_spans: u64,
@@ -55,8 +57,7 @@ impl Shard {
 
     /// Returns the memory in use, in bytes.
     pub(super) fn size(&self) -> usize {
-        let indexes = self.callers.allocation_size() + self.callees.allocation_size();
-        self.spans.size() + indexes
+        self.spans.size() + self.callers.size() + self.callees.size()
     }
 
     /// Returns the arrival and position of each item that is saved or sent to another generator:
@@ -89,6 +90,24 @@ impl Shard {
         pending.filter(|pending| pending.since() == place.since)
     }
 
+    /// Loads the entries that matching will search into the cache. These loads do not depend on each
+    /// other, so their misses overlap.
+    #[inline]
+    pub(super) fn prefetch<'a>(&self, halves: impl Iterator<Item = (&'a HalfEdge, TraceHash)>) {
+        black_box(halves.fold(0, |sum, (half, trace)| {
+            let (own, parent) = (trace.with(half.span_id), trace.with(half.parent_span_id));
+            // A client may have the id of an earlier client, and a server that of its client.
+            sum ^ self.callers.prefetch(own)
+                ^ self.callees.prefetch(own)
+                ^ self.callees.prefetch(parent)
+                ^ self.callers.prefetch(if half.role == Role::Server {
+                    parent
+                } else {
+                    own
+                })
+        }));
+    }
+
     /// Finds a span that can call others, by its id.
     #[inline]
     pub(super) fn find_caller(
@@ -102,7 +121,7 @@ impl Shard {
                 known.span_id == span_id && known.trace_id == trace.id && is_it(known)
             })
         };
-        self.callers.find(trace.hash.with(span_id), is_it).copied()
+        self.callers.positions(trace.hash.with(span_id)).find(is_it)
     }
 
     /// Finds a span that can be called, by the id of its parent.
@@ -113,13 +132,8 @@ impl Shard {
         parent_span_id: [u8; 8],
         is_it: impl Fn(&PendingSpan) -> bool,
     ) -> Option<u32> {
-        let is_it = |position: &u32| {
-            self.spans.get(*position).is_some_and(|known| {
-                known.parent_span_id == parent_span_id && known.trace_id == trace.id && is_it(known)
-            })
-        };
-        let hash = trace.hash.with(parent_span_id);
-        self.callees.find(hash, is_it).copied()
+        let mut callees = self.callees_of(trace, parent_span_id);
+        callees.find_map(|(position, known)| is_it(known).then_some(position))
     }
 
     /// Returns all spans with the same parent that can be called.
@@ -129,8 +143,8 @@ impl Shard {
         trace: Trace,
         parent_span_id: [u8; 8],
     ) -> impl Iterator<Item = (u32, &PendingSpan)> {
-        let callees = self.callees.iter_hash(trace.hash.with(parent_span_id));
-        let callees = callees.filter_map(|position| Some((*position, self.spans.get(*position)?)));
+        let callees = self.callees.positions(trace.hash.with(parent_span_id));
+        let callees = callees.filter_map(|position| Some((position, self.spans.get(position)?)));
         callees.filter(move |(_, known)| {
             known.parent_span_id == parent_span_id && known.trace_id == trace.id
         })
@@ -140,7 +154,7 @@ impl Shard {
     pub(super) fn has_room_for_callee(&self, trace: Trace, parent_span_id: [u8; 8]) -> bool {
         let hash = trace.hash.with(parent_span_id);
         self.callees.len() < MAX_CALLEES
-            || self.callees.iter_hash(hash).nth(MAX_CALLEES - 1).is_none()
+            || self.callees.positions(hash).nth(MAX_CALLEES - 1).is_none()
     }
 
     /// Returns the id of the first ancestor that is no internal span, starting with the parent.
@@ -167,14 +181,11 @@ impl Shard {
         let as_caller = trace.hash.with(pending.span_id);
         let as_callee = trace.hash.with(pending.parent_span_id);
         let position = self.spans.push(pending);
-        let spans = &self.spans;
         if indexes & flag::IN_CALLERS != 0 {
-            let hasher = hasher(spans, PendingSpan::hash_as_caller);
-            self.callers.insert_unique(as_caller, position, hasher);
+            self.callers.insert(as_caller, position);
         }
         if indexes & flag::IN_CALLEES != 0 {
-            let hasher = hasher(spans, PendingSpan::hash_as_callee);
-            self.callees.insert_unique(as_callee, position, hasher);
+            self.callees.insert(as_callee, position);
         }
         position
     }
@@ -193,7 +204,7 @@ impl Shard {
         if pending.has(flag::IN_CALLEES) {
             pending.clear(flag::IN_CALLEES);
             let hash = trace.hash.with(pending.parent_span_id);
-            remove(&mut self.callees, hash, position);
+            self.callees.remove(hash, position);
         }
     }
 
@@ -202,11 +213,11 @@ impl Shard {
         let pending = self.spans.remove(position).expected()?;
         if pending.has(flag::IN_CALLERS) {
             let hash = trace.hash.with(pending.span_id);
-            remove(&mut self.callers, hash, position);
+            self.callers.remove(hash, position);
         }
         if pending.has(flag::IN_CALLEES) {
             let hash = trace.hash.with(pending.parent_span_id);
-            remove(&mut self.callees, hash, position);
+            self.callees.remove(hash, position);
         }
         self.waiting_spans -= pending.spans();
         Some(pending)
@@ -214,6 +225,11 @@ impl Shard {
 
     /// Removes the oldest settled spans until at most `most` are left.
     pub(super) fn limit_settled(&mut self, most: usize) {
+        let excess = self.spans.len(SpanList::Settled).saturating_sub(most);
+        let oldest = self.spans.iter(SpanList::Settled).take(excess);
+        black_box(oldest.fold(0, |sum, (_, span)| {
+            sum ^ self.callers.prefetch(span.hash_as_caller())
+        }));
         while self.spans.len(SpanList::Settled) > most
             && let Some(first) = self.spans.first(SpanList::Settled)
             && let Some(trace) = self.trace_of(first)
@@ -243,26 +259,7 @@ impl Shard {
     /// Frees memory that is no longer needed.
     pub(super) fn shrink(&mut self) {
         self.spans.shrink();
-        let spans = &self.spans;
-        if self.callers.capacity() > 4 * self.callers.len() {
-            let hasher = hasher(spans, PendingSpan::hash_as_caller);
-            self.callers.shrink_to(2 * self.callers.len(), hasher);
-        }
-        if self.callees.capacity() > 4 * self.callees.len() {
-            let hasher = hasher(spans, PendingSpan::hash_as_callee);
-            self.callees.shrink_to(2 * self.callees.len(), hasher);
-        }
+        self.callers.shrink();
+        self.callees.shrink();
     }
-}
-
-fn remove(index: &mut HashTable<u32>, hash: u64, position: u32) {
-    let entry = index.find_entry(hash, |known| *known == position);
-    if let Some(entry) = entry.ok().expected() {
-        entry.remove();
-    }
-}
-
-/// Returns the function by which a table hashes its positions again when it changes its size.
-fn hasher(spans: &SpanArena, hash: impl Fn(&PendingSpan) -> u64) -> impl Fn(&u32) -> u64 {
-    move |position| spans.get(*position).expected().map_or(0, &hash)
 }
