@@ -190,15 +190,18 @@ impl WantedKeys {
         attribute: &'a [u8],
         values: &mut [Option<AnyValue<'a>>],
     ) -> Result<KeySet, WireError> {
-        let key = match KeyValue::split_key(attribute) {
-            Some((key, _)) => key,
-            None => KeyValue::parse(attribute)?.key,
+        let (key, rest) = match KeyValue::split_key(attribute) {
+            Some(parts) => parts,
+            None => (KeyValue::parse(attribute)?.key, &[][..]),
         };
         let Some(index) = self.find(key) else {
             return Ok(KeySet::default());
         };
         if let Some(value @ None) = values.get_mut(index) {
-            *value = Some(KeyValue::parse(attribute)?.value);
+            *value = Some(match KeyValue::short_string(rest) {
+                Some(text) => AnyValue::String(text),
+                None => KeyValue::parse(attribute)?.value,
+            });
         }
         Ok(KeyIndex(index).into())
     }

@@ -58,6 +58,17 @@ impl<'a> KeyValue<'a> {
         let (key, rest) = rest.split_at_checked(usize::from(*key_length))?;
         Some((key, rest))
     }
+
+    /// Returns the text of an encoded value from [`split_key`](Self::split_key), if that is nothing
+    /// but a string of fewer than 126 bytes.
+    #[inline]
+    pub fn short_string(value: &'a [u8]) -> Option<&'a [u8]> {
+        let [0x12, outer @ ..0x80, 0x0a, inner, text @ ..] = value else {
+            return None;
+        };
+        let is_all = usize::from(*inner) == text.len() && usize::from(*outer) == text.len() + 2;
+        is_all.then_some(text)
+    }
 }
 
 /// `AnyValue`: the value of an attribute.
@@ -334,6 +345,23 @@ mod tests {
         let value = AnyValue::parse(&message).unwrap();
         let brackets = 2 * MAX_DEPTH as usize;
         assert_eq!(text(value).unwrap().len(), brackets + "null".len());
+    }
+
+    #[test]
+    fn short_string_is_read_only_if_the_value_has_nothing_else() {
+        let longest = [&[0x12, 127, 0x0a, 125][..], &[b'x'; 125]].concat();
+        let too_long = [&[0x12, 128, 0x0a, 126][..], &[b'x'; 126]].concat();
+        for (name, value, text) in [
+            ("text", &b"\x12\x04\x0a\x02ab"[..], Some(&b"ab"[..])),
+            ("empty", b"\x12\x02\x0a\x00", Some(b"")),
+            ("longest", &longest, Some(&[b'x'; 125])),
+            ("length of two bytes", &too_long, None),
+            ("number", b"\x12\x02\x18\x00", None),
+            ("text, then a number", b"\x12\x04\x0a\x00\x18\x01", None),
+            ("longer than its value", b"\x12\x02\x0a\x02ab", None),
+        ] {
+            assert_eq!(KeyValue::short_string(value), text, "{name}");
+        }
     }
 
     fn push_length(out: &mut Vec<u8>, mut length: usize) {
