@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hashbrown::HashTable;
-use model::{ClusterSeed, PushOutcome};
+use model::{ClusterSeed, PushOutcome, hash_request};
 use parking_lot::Mutex;
 use registry::KeyHasher;
 use telemetry::Expected as _;
@@ -46,8 +46,9 @@ const PUSH_BYTES: usize = 5 * size_of::<u32>();
 #[derive(Debug)]
 pub(crate) struct PushDeduplicator {
     capacity: SharedCapacity,
-    hasher: KeyHasher,
-    /// Replaces `hasher` in a cluster, where hashes move to other generators.
+    /// A secret of this process.
+    own_seed: u64,
+    /// Replaces `own_seed` in a cluster, where hashes move to other generators.
     seed: Option<ClusterSeed>,
     known: Mutex<KnownPushes>,
 }
@@ -100,7 +101,7 @@ impl PushDeduplicator {
     pub(crate) fn new(capacity: SharedCapacity, seed: Option<ClusterSeed>) -> Self {
         Self {
             capacity,
-            hasher: KeyHasher::new(),
+            own_seed: KeyHasher::new().key(b"pushes").low_bits(),
             seed,
             known: Mutex::default(),
         }
@@ -139,8 +140,8 @@ impl PushDeduplicator {
     /// Returns the key of a push; `None` if it is empty.
     fn key(&self, request: &[u8]) -> Option<PushKey> {
         (!request.is_empty()).then(|| match self.seed {
-            Some(seed) => PushKey::new(seed.hash_push(request).to_ne_bytes()),
-            None => PushKey::new(self.hasher.key(request).to_bytes()),
+            Some(seed) => PushKey::new(seed.hash_push(request)),
+            None => PushKey::new(hash_request(request, self.own_seed)),
         })
     }
 
@@ -320,8 +321,7 @@ fn hasher(applied: &Queue) -> impl Fn(&u32) -> u64 {
 }
 
 impl PushKey {
-    fn new(hash: [u8; 16]) -> Self {
-        let hash = u128::from_ne_bytes(hash);
+    fn new(hash: u128) -> Self {
         Self([hash as u32, (hash >> 32) as u32, (hash >> 64) as u32])
     }
 

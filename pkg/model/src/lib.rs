@@ -7,6 +7,7 @@ pub mod clock;
 pub mod collection_time;
 pub mod labels;
 pub mod push;
+mod request_hash;
 pub mod sample;
 pub mod tenant;
 pub mod token;
@@ -15,6 +16,7 @@ pub use clock::{Clock, ClockState};
 pub use collection_time::next_collection_ms;
 pub use labels::{LabelSet, LabelSetBuf};
 pub use push::{Push, PushError, PushOutcome, PushSpans};
+pub use request_hash::hash_request;
 pub use sample::{
     BucketSpan, Exemplar, HistogramSample, Metadata, MetricType, Point, SampleSink, Series,
 };

@@ -1,7 +1,8 @@
 //! Tokens: the positions of traces on the hash ring.
 
-use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::request_hash::hash_request;
 use crate::tenant::TenantId;
 
 /// A position on the ring, in `0..=u32::MAX`.
@@ -24,7 +25,7 @@ impl ClusterSeed {
 
     /// Returns the hash by which all generators of a cluster recognize the bytes of a push.
     pub fn hash_push(self, request: &[u8]) -> u128 {
-        xxh3_128_with_seed(request, self.0)
+        hash_request(request, self.0)
     }
 }
 

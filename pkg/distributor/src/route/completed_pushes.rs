@@ -5,10 +5,10 @@
 //! generators would deduplicate. As nothing is left to do for such a push, one hash of its bytes is
 //! all that has to be kept.
 
-use model::{Push, PushOutcome};
+use model::{Push, PushOutcome, hash_request};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::recent_requests::{DEDUPLICATION_PERIOD, RecentRequests};
 
@@ -85,7 +85,7 @@ impl CompletedPushes {
 impl PushKey {
     fn of(push: &Push) -> Self {
         let tenant = xxh3_64(push.tenant.as_str().as_bytes());
-        let hash = xxh3_128_with_seed(&push.request, tenant);
+        let hash = hash_request(&push.request, tenant);
         let [key @ .., _, _, _, _] = hash.to_le_bytes();
         Self(key)
     }
