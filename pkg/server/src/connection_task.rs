@@ -140,6 +140,14 @@ pub async fn leave_connection_task() {
     .await;
 }
 
+/// Polls a request once as a connection's task does, and returns whether it asks to leave. This is for tests
+/// of code that must call [`leave_connection_task`].
+pub fn asks_to_leave_connection_task(request: impl Future) -> bool {
+    PLACE.set(Place::ConnectionTask);
+    let _polled = pin!(request).poll(&mut Context::from_waker(Waker::noop()));
+    PLACE.replace(Place::OwnTask) == Place::Leaving
+}
+
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for AcceptedRequests {
     fn execute(&self, request: F) {
         self.0.lock().push(Box::pin(request));

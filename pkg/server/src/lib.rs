@@ -36,7 +36,7 @@ mod unstarted_requests;
 
 pub use authentication::{Authentication, AuthenticationConfig};
 pub use body_reader::{BodyError, read_body, read_held_body};
-pub use connection_task::leave_connection_task;
+pub use connection_task::{asks_to_leave_connection_task, leave_connection_task};
 pub use cors::CorsConfig;
 pub use cpu_fair_queue::{CpuFairQueue, CpuQuota};
 pub use direct_route::{DirectRoute, ListenerRoutes};

@@ -47,6 +47,23 @@ async fn valid_request_is_pushed_without_a_copy() {
 }
 
 #[tokio::test]
+async fn push_leaves_its_connection_task_if_spans_are_written_to_disk() {
+    for (processor, leaves) in [
+        (Processor::SpanMetrics, false),
+        (Processor::LocalBlocks, true),
+    ] {
+        let config = TenantConfig {
+            processors: [processor].into_iter().collect(),
+            ..TenantConfig::default()
+        };
+        let fixture = Fixture::with(true, config);
+        let pushing = push(&fixture, bytes(vec![span("a")]));
+        assert_eq!(server::asks_to_leave_connection_task(pushing), leaves);
+        assert_eq!(fixture.recorder.pushes().len(), usize::from(!leaves));
+    }
+}
+
+#[tokio::test]
 async fn rejections_of_distributor_and_generator_are_reported_together() {
     let fixture = Fixture::new(true);
     fixture.recorder.set_result(Ok(PushOutcome {

@@ -63,13 +63,14 @@ fn member(number: u64) -> Member {
 
 impl Fixture {
     fn new(members: u64) -> Self {
+        Self::with(members, Processor::ServiceGraphs)
+    }
+
+    fn with(members: u64, processor: Processor) -> Self {
         let mut registry = telemetry::new_metrics_registry();
         let generator = Generator::new(Dependencies {
             overrides: Overrides::fixed(TenantConfig {
-                processors: Processors::from_iter([
-                    Processor::SpanMetrics,
-                    Processor::ServiceGraphs,
-                ]),
+                processors: Processors::from_iter([Processor::SpanMetrics, processor]),
                 ring_size: Some(0),
                 ..TenantConfig::default()
             }),
@@ -320,6 +321,36 @@ fn pushes_of_a_batch_are_accepted_or_rejected_one_by_one() {
         let messages = Bytes::from_static(b"ab");
         let rejected = all(&ours, &cluster::Pushes { lengths, messages }).map(drop);
         assert_eq!(rejected.unwrap_err().code(), Code::Unimplemented);
+    }
+}
+
+#[tokio::test]
+async fn push_leaves_its_connection_task_if_it_may_block() {
+    for (name, processor, is_known, leaves) in [
+        ("new tenant", Processor::ServiceGraphs, false, true),
+        ("known tenant", Processor::ServiceGraphs, true, false),
+        ("spans on disk", Processor::LocalBlocks, true, true),
+    ] {
+        let fixture = Fixture::with(1, processor);
+        if is_known {
+            let pushed = fixture.push(&spans(1), Duration::ZERO, Duration::ZERO);
+            assert_eq!(pushed, Ok(1));
+        }
+        let mut headers = headers(placement_hash(&fixture.ring.placement()), Duration::ZERO);
+        headers.insert("content-type", server::grpc::CONTENT_TYPE);
+        headers.insert(NODE_TOKEN_HEADER, TOKEN.parse().unwrap());
+        let message = spans(2);
+        let framed = [&server::grpc::message_prefix(message.len()), &message[..]].concat();
+        let mut request = Request::post(NODE_PUSH).body(framed.into()).unwrap();
+        *request.headers_mut() = headers;
+        let call = accept_call(request, 1 << 20, |parts, body| {
+            fixture.pushes.clone().call(parts, body)
+        });
+        assert_eq!(
+            server::asks_to_leave_connection_task(call),
+            leaves,
+            "{name}"
+        );
     }
 }
 
