@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use http::{HeaderMap, StatusCode, header};
 use tokio::time::timeout;
@@ -11,6 +11,7 @@ use tonic::Code;
 
 use crate::decompression::{ACCEPTED, DecompressionError, Encoding, decompress};
 use crate::memory_budget::{Overloaded, RequestMemory};
+use crate::message_buffer::MessageBuffer;
 
 /// How long a client may take to send a body, by default. As Tempo's `http_server_read_timeout`.
 pub const BODY_READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -178,7 +179,7 @@ async fn collect(
     let Some(second) = body.try_next().await? else {
         return Ok(first);
     };
-    let mut whole = BytesMut::with_capacity(expected.max(first.len() + second.len()));
+    let mut whole = MessageBuffer::with_capacity(expected.max(first.len() + second.len()));
     whole.extend_from_slice(&first);
     let mut next = Some(second);
     while let Some(data) = next {
@@ -189,7 +190,7 @@ async fn collect(
         whole.extend_from_slice(&data);
         next = body.try_next().await?;
     }
-    Ok(whole.freeze())
+    Ok(whole.into())
 }
 
 /// Returns the declared length of a body.

@@ -50,6 +50,8 @@ pub(crate) struct ConnectionIo {
     transport: Box<dyn Transport>,
     /// Bytes that were read from the transport, and not yet by hyper. An idle connection has no buffer.
     unread: BytesMut,
+    /// Whether the last read filled `unread`.
+    has_read_ahead: bool,
     pacing: ReadPacing,
     stall: WriteStall,
     /// Set once this side is closed.
@@ -89,6 +91,7 @@ impl ConnectionIo {
         Self {
             transport: Box::new(transport),
             unread: BytesMut::new(),
+            has_read_ahead: false,
             pacing: ReadPacing::default(),
             stall: WriteStall::default(),
             linger: None,
@@ -231,7 +234,14 @@ impl AsyncRead for ConnectionIo {
     ) -> Poll<io::Result<()>> {
         let io = &mut *self;
         if io.unread.is_empty() {
+            if std::mem::take(&mut io.has_read_ahead) && out.remaining() < READ_AHEAD_BYTES {
+                // h2 would read all frames that have arrived, each into a new buffer. This lets requests
+                // take theirs first, so that the next frames use the same memory.
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             let read = io.poll_transport(context, out);
+            io.has_read_ahead = io.unread.len() >= READ_AHEAD_BYTES;
             if read.is_pending() {
                 io.unread = BytesMut::new();
             }

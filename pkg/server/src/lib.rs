@@ -17,6 +17,7 @@ pub mod gzip;
 pub mod listen_endpoint;
 pub mod listener;
 pub mod memory_budget;
+mod message_buffer;
 pub mod nodes;
 pub mod request_metrics;
 pub mod tenancy;

@@ -178,3 +178,19 @@ async fn short_reads_come_from_a_buffer_that_an_idle_connection_frees() {
     assert!(poll_immediate(io.read(&mut word)).await.is_none());
     assert_eq!(io.unread.capacity(), 0);
 }
+
+#[tokio::test]
+async fn reading_pauses_once_after_each_full_buffer() {
+    let (mut client, server) = tokio::io::duplex(2 * READ_AHEAD_BYTES);
+    let mut io = ConnectionIo::new(server);
+    let sent = vec![1; READ_AHEAD_BYTES + 1];
+    client.write_all(&sent).await.unwrap();
+    let mut frame = vec![0; READ_AHEAD_BYTES / 2];
+    let mut reads = Vec::new();
+    for _ in 0..4 {
+        let read = poll_immediate(io.read(&mut frame)).await;
+        reads.push(read.map(Result::unwrap));
+    }
+    let half = Some(READ_AHEAD_BYTES / 2);
+    assert_eq!(reads, [half, half, None, Some(1)]);
+}

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::BoxError;
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Buf as _, Bytes};
 use http_body::Body;
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
@@ -11,6 +11,7 @@ use tonic::Status;
 
 use crate::decompression::{DecompressionError, Encoding, decompress};
 use crate::memory_budget::{Overloaded, RequestMemory};
+use crate::message_buffer::MessageBuffer;
 
 /// The length of the prefix of each message: a compression flag, and the length in four bytes.
 pub const PREFIX_BYTES: usize = 5;
@@ -144,7 +145,7 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> MessageBody<B> {
 
     /// Returns the next `length` bytes. They are copied only if they span several frames.
     async fn take(&mut self, length: usize) -> Result<Bytes, Status> {
-        let mut pieces = BytesMut::new();
+        let mut pieces = MessageBuffer::default();
         while pieces.len() < length {
             if !self.has_more().await? {
                 // A client that cancels a request causes this.
@@ -157,10 +158,12 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> MessageBody<B> {
             if piece.len() == length {
                 return Ok(piece);
             }
-            pieces.reserve(missing);
+            if pieces.is_empty() {
+                pieces = MessageBuffer::with_capacity(length);
+            }
             pieces.extend_from_slice(&piece);
         }
-        Ok(pieces.freeze())
+        Ok(pieces.into())
     }
 
     /// Waits until there are unread bytes. Returns `false` at the end of the request.
