@@ -61,7 +61,8 @@ fn home_fails(
             .await?;
         let counted = Counted::read(&cluster.sink.received()).spans;
         eprintln!(
-            "{} sent, {counted} counted, {reported} reported as lost, {unsure} as possibly twice",
+            "{} sent, {counted} counted, {reported} reported as lost, {unsure} as possibly twice; \
+             an interval has at most {of_interval}",
             sent.spans
         );
         cluster.check_series_continue()?;
