@@ -20,6 +20,8 @@ use crate::{Args, progress};
 const WARM_UP: Duration = Duration::from_secs(8);
 /// The number of tenants in the benchmark with many.
 const TENANTS: u32 = 200;
+/// The number of requests that the client has in flight.
+const IN_FLIGHT: usize = 8;
 /// The number of generators that are killed, one after the other.
 const DEATHS: usize = 3;
 /// The interval at which the states of members are polled.
@@ -40,7 +42,7 @@ pub(crate) async fn cluster(args: &Args, table: &mut Table) -> anyhow::Result<()
             processors: &["span-metrics", "service-graphs"],
             ..nodes(args, &sink)
         };
-        let split = measure_cluster(args, &split, *count).await?;
+        let split = measure_cluster(args, &split, *count, IN_FLIGHT).await?;
         table.row(
             &format!("    with service graphs, split over {count}: distributor; all generators"),
             format!("{:.3}; {:.3}", split.distributor, split.generators),
@@ -53,20 +55,29 @@ pub(crate) async fn cluster(args: &Args, table: &mut Table) -> anyhow::Result<()
         tenants: Some(TENANTS),
         ..nodes(args, &sink)
     };
-    let one = measure_cluster(args, &of_tenants, 1).await?;
-    let several = measure_cluster(args, &of_tenants, count).await?;
-    let [one, several] = [one, several].map(|it| it.distributor + it.generators);
-    table.row(
-        &format!("{TENANTS} tenants, distributor and generators: 1; {count} generators"),
-        format!("{one:.3}; {several:.3}, {:.2} times", several / one),
-        "<= 1.15 times",
-        "",
-    );
+    // With several requests in flight, a single generator gets several each time it wakes up, but each of
+    // many generators gets one. With one request in flight, every request wakes a generator.
+    for in_flight in [IN_FLIGHT, 1] {
+        let one = measure_cluster(args, &of_tenants, 1, in_flight).await?;
+        let several = measure_cluster(args, &of_tenants, count, in_flight).await?;
+        let [one, several] = [one, several].map(|it| it.distributor + it.generators);
+        table.row(
+            &format!("{TENANTS} tenants, {in_flight} in flight, all nodes: 1; {count} generators"),
+            format!("{one:.3}; {several:.3}, {:.2} times", several / one),
+            "<= 1.15 times",
+            "",
+        );
+    }
     Ok(())
 }
 
 /// Measures a new cluster of a distributor and `count` generators.
-async fn measure_cluster(args: &Args, nodes: &Nodes<'_>, count: u8) -> anyhow::Result<Measured> {
+async fn measure_cluster(
+    args: &Args,
+    nodes: &Nodes<'_>,
+    count: u8,
+    in_flight: usize,
+) -> anyhow::Result<Measured> {
     let (tenants, processors) = (nodes.tenants.unwrap_or(1), nodes.processors.join(", "));
     progress(&format!(
         "cluster: {tenants} tenants, {count} generators, {processors}"
@@ -78,7 +89,7 @@ async fn measure_cluster(args: &Args, nodes: &Nodes<'_>, count: u8) -> anyhow::R
     let generators = generators?;
     settled(&all(&distributor, &generators), count.into()).await?;
     let of_all: Vec<&Node> = generators.iter().collect();
-    let measured = measure(args, nodes.tenants, &distributor, &of_all).await;
+    let measured = measure(args, nodes.tenants, in_flight, &distributor, &of_all).await;
     // The next cluster uses the same addresses.
     for node in generators.into_iter().chain([distributor]) {
         node.kill().await?;
@@ -111,7 +122,7 @@ async fn two_processes(args: &Args, alone: f64, table: &mut Table) -> anyhow::Re
         distributor: of_distributor,
         generators: of_generator,
         lost,
-    } = measure(args, None, &distributor, &[&generator]).await?;
+    } = measure(args, None, IN_FLIGHT, &distributor, &[&generator]).await?;
     let mut row = |what: &str, measured: String, to_reach: &str, tempo: &str| {
         table.row(what, measured, to_reach, tempo);
     };
@@ -158,7 +169,7 @@ async fn many(args: &Args, count: u8, table: &mut Table) -> anyhow::Result<()> {
     let generators = generators?;
     settled(&all(&distributor, &generators), count.into()).await?;
     let of_all: Vec<&Node> = generators.iter().collect();
-    let measured = measure(args, None, &distributor, &of_all).await?;
+    let measured = measure(args, None, IN_FLIGHT, &distributor, &of_all).await?;
     table.row(
         &format!("    distributor, {count} generators"),
         format!(
@@ -264,6 +275,7 @@ struct Measured {
 async fn measure(
     args: &Args,
     tenants: Option<u32>,
+    in_flight: usize,
     distributor: &Node,
     generators: &[&Node],
 ) -> anyhow::Result<Measured> {
@@ -272,6 +284,7 @@ async fn measure(
     let endpoint = distributor.otlp();
     let load = |duration| SpangenRun {
         tenants,
+        in_flight,
         series: REFERENCE_SERIES / u64::from(tenants.unwrap_or(1)),
         ..load(args, &endpoint, duration)
     };
@@ -340,7 +353,7 @@ fn load<'a>(args: &'a Args, endpoint: &'a str, duration: Duration) -> SpangenRun
         series: REFERENCE_SERIES,
         churn: 1.0,
         rate: None,
-        in_flight: 8,
+        in_flight: IN_FLIGHT,
         tenants: None,
         duration,
         latency_log: None,
