@@ -36,8 +36,8 @@ pub struct MetricsGeneratorClientConfig {
 #[serde(default)]
 #[schemars(rename = "MetricsGeneratorPool")]
 pub struct PoolConfig {
-    /// Interval of pings on an idle connection. While pushes wait, a ping follows a second without
-    /// responses. Default: 15s.
+    /// Interval of pings on an idle connection. While pushes wait, a ping follows half a second
+    /// without responses. Default: 15s.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
     pub checkinterval: Duration,

@@ -1,6 +1,6 @@
 //! The HTTP/2 connection to one generator, opened on first use and again after it ends.
 //!
-//! It is also a circuit breaker. A generator that is silent for two seconds is out of reach. Calls then fail at
+//! It is also a circuit breaker. A generator that is silent for almost two seconds is out of reach. Calls then fail at
 //! once, until a connection in the background gets a response to a ping.
 
 use std::fmt;
@@ -36,13 +36,13 @@ const INITIAL_MAX_CALLS: usize = 100;
 const UNREAD_RESPONSE_BYTES: usize = 64 << 20;
 
 /// How long calls may wait without any response before a ping checks the connection.
-const SUSPICIOUS_SILENCE: Duration = Duration::from_millis(750);
+const SUSPICIOUS_SILENCE: Duration = Duration::from_millis(500);
 
 /// How often a connection is checked for that.
 const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a call waits for a connection. The attempt continues until `connect_timeout`.
-const MAX_CONNECT_WAIT: Duration = Duration::from_secs(2);
+const MAX_CONNECT_WAIT: Duration = Duration::from_millis(1_750);
 
 /// A bidirectional byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}

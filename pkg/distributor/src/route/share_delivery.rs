@@ -119,7 +119,9 @@ impl<'a> ShareDelivery<'a> {
             match kind {
                 FailureKind::InDoubt => is_in_doubt = true,
                 // An owner that cannot be reached now may still have applied an earlier call.
-                FailureKind::NotSent if is_in_doubt && start.elapsed() < MAX_TIME_UNREACHABLE => {}
+                FailureKind::NotSent if is_in_doubt && start.elapsed() < MAX_TIME_UNREACHABLE => {
+                    backoff = backoff.min(MAX_TIME_UNREACHABLE.saturating_sub(start.elapsed()));
+                }
                 FailureKind::Expired if !has_new_clock => {
                     // It cannot have expired, as the client still waits for it: the clock of this
                     // node or of the generator has jumped.
@@ -162,7 +164,7 @@ impl<'a> ShareDelivery<'a> {
             if kind == FailureKind::InDoubt && !dependencies.deduplicate_pushes {
                 self.context.metrics.possibly_duplicated(self.spans);
             }
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            backoff = (backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
         }
     }
 

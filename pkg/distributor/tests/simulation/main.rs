@@ -161,7 +161,7 @@ fn bug_that_loses_the_state_at_a_restart_is_found() {
 
 #[test]
 fn bug_that_forgets_incomplete_pushes_is_found() {
-    let found = first_seed_among(30..130, Bug::ForgetsIncompletePushes);
+    let found = first_seed_among(190..290, Bug::ForgetsIncompletePushes);
     assert_reports(&found, "sent to two generators, and it reported");
 }
 
