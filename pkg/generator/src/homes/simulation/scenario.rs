@@ -65,6 +65,8 @@ pub(super) fn run(seed: u64, bug: Option<Bug>) -> Outcome {
     cluster.play(scenario);
     cluster.wait(2_000);
     cluster.is_sending = false;
+    // Scrapes must work after all that has happened.
+    cluster.scraper.answers = 0;
     // A lost claim takes ten seconds to time out.
     let timeout_ms = u64::from(scenario == Scenario::RoughChanges) * 10_000;
     cluster.wait(4 * COLLECTION_INTERVAL_MS + timeout_ms);
