@@ -62,9 +62,13 @@ HOST          = $(shell rustc -vV | sed -n 's/^host: //p')
 DIST_BIN      = $(TARGET_DIR)/$(HOST)/dist
 PACKAGE       = spanmill-$(shell sed -n '/^\[workspace.package\]/{n;s/version = "\(.*\)"/\1/p}' Cargo.toml)-linux-$(firstword $(subst -, ,$(HOST)))
 
-dist: $(TOOLS)/zigbuild/.installed ## Build optimized programs and pack them for common Linux distributions, in dist/.
-	PATH=$(TOOLS)/zigbuild/bin:$$PATH cargo zigbuild --locked --profile dist --target $(HOST).$(GLIBC) \
+.PHONY: dist-programs
+dist-programs: BUILD = $(if $(filter no,$(PGO)),cargo zigbuild,operations/profile-guided/build.sh $(abspath $(TARGET_DIR)))
+dist-programs: $(TOOLS)/zigbuild/.installed
+	PATH=$(TOOLS)/zigbuild/bin:$$PATH $(BUILD) --locked --profile dist --target $(HOST).$(GLIBC) \
 	  -p spanmill -p spanmillctl -p spangen
+
+dist: dist-programs ## Build optimized programs and pack them for common Linux distributions, in dist/.
 	operations/package.sh $(PACKAGE) $(GLIBC) $(DIST_BIN)/{spanmill,spanmillctl,spangen}
 
 .PHONY: packages rpm package-test-tools
@@ -181,10 +185,10 @@ bench: $(TOOLS)/bin/gungraun-runner ## Count the instructions for each span (nee
 	GUNGRAUN_RUNNER=$< cargo bench $(LOCKED) -p spanmill-integration --features bench \
 	  --bench ingest --bench cluster
 
-bench-e2e: ## Measure the optimized build over real connections.
-	cargo build --profile dist --bins -p spanmill -p spangen -p spanmill-integration
-	$(TARGET_DIR)/dist/bench_e2e --spanmill $(TARGET_DIR)/dist/spanmill \
-	  --spangen $(TARGET_DIR)/dist/spangen $(BENCH_ARGS)
+bench-e2e: $(if $(PROGRAMS),,dist-programs) ## Measure the programs of `make dist`, or of the directory PROGRAMS, over real connections.
+	cargo build --workspace --bins --tests $(LOCKED)
+	$(TARGET_DIR)/debug/bench_e2e --spanmill $(or $(PROGRAMS),$(DIST_BIN))/spanmill \
+	  --spangen $(or $(PROGRAMS),$(DIST_BIN))/spangen $(BENCH_ARGS)
 
 soak: $(if $(SOAK_ARGS),,soak-faults) soak-tenants ## Run the next two; with SOAK_ARGS only soak-tenants.
 
@@ -196,11 +200,11 @@ soak-faults: test-tools ## Cause random faults in a cluster for SOAK_DURATION (2
 	SPANMILL_SOAK_DURATION=$(or $(SOAK_DURATION),20m) SPANMILL_SOAK_SEED=$(or $(SOAK_SEED),1) \
 	  cargo nextest run --profile soak --workspace $(LOCKED) --no-capture cluster::random_faults
 
-soak-tenants: slowhttptest ## Measure how much one tenant slows down others, within 512 MiB (needs the right to create cgroups).
-	cargo build --profile dist --bins -p spanmill -p spangen -p spanmill-integration
-	SPANMILL_BIN_DIR=$(TARGET_DIR)/dist \
+soak-tenants: slowhttptest $(if $(PROGRAMS),,dist-programs) ## Measure how much one tenant slows down others, within 512 MiB (needs the right to create cgroups).
+	cargo build --workspace --bins --tests $(LOCKED)
+	SPANMILL_BIN_DIR=$(abspath $(or $(PROGRAMS),$(DIST_BIN))) \
 	SPANMILL_SLOWHTTPTEST=$$(PATH="$$PATH:$(TOOLS)/slowhttptest/usr/bin" command -v slowhttptest) \
-	  $(TARGET_DIR)/dist/soak $(SOAK_ARGS)
+	  $(TARGET_DIR)/debug/soak $(SOAK_ARGS)
 
 simulate: SIMULATION_SEEDS ?= 500..5000
 simulate: ## Simulate clusters with SIMULATION_SEEDS (500..5000); `make test` runs the first 500.

@@ -45,11 +45,11 @@ mod spangen_run;
 #[derive(Clone, Debug, Parser)]
 struct Args {
     /// The spanmill program to measure
-    #[arg(long, value_name = "FILE", default_value = "target/dist/spanmill")]
+    #[arg(long, value_name = "FILE")]
     spanmill: PathBuf,
 
     /// The spangen program that generates the load
-    #[arg(long, value_name = "FILE", default_value = "target/dist/spangen")]
+    #[arg(long, value_name = "FILE")]
     spangen: PathBuf,
 
     /// Benchmarks to run

@@ -1,6 +1,6 @@
 //! A soak test that measures how tenants affect each other, in a process with 512 MiB of memory.
 //!
-//! `make soak` runs it with a release build. It fails if a span is not accounted for. Performance
+//! `make soak` runs it against optimized programs. It fails if a span is not accounted for. Performance
 //! has goals, but no limits to pass, because machines differ:
 //!
 //! - The p99 latency of other tenants is at most twice that without a noisy tenant, and they lose no spans.
