@@ -8,9 +8,9 @@ use crate::api_client::ApiClient;
 
 /// Prepares a generator for removal from the cluster
 ///
-/// At its next stop, the generator ends its series with staleness markers and hands
-/// undelivered samples to other generators. The setting survives restarts. It ends when
-/// everything is handed over, or with --cancel.
+/// At its next stop, the generator moves its tenants to other generators and keeps no data.
+/// Their series continue. The setting survives restarts. It ends with that stop, or with
+/// --cancel.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct PrepareDownscale {
     #[command(flatten)]
@@ -19,9 +19,8 @@ pub(crate) struct PrepareDownscale {
 
 /// Stops new spans for a generator, without removing it
 ///
-/// Other generators take over its traces within a second. It keeps its series and continues
-/// to send their samples. The setting survives restarts. It ends with --cancel, or when the
-/// generator is removed.
+/// Other generators take over its tenants and continue their series. The setting survives
+/// restarts. It ends with --cancel, or when the generator is removed.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ReadOnly {
     #[command(flatten)]
