@@ -94,15 +94,17 @@ metrics_generator:
   deduplicate_pushes: true
   ring:
     # Must be unique, and the same after a restart: it decides which tenants the node gets.
-    instance_id: '${SPANMILL_INSTANCE}'
+    instance_id: '${SPANMILL_INSTANCE:-}'
     instance_addr: ${SPANMILL_ADDRESS:127.0.0.1}
     # A tenant's generators, and the copy of its series, are spread over the zones.
-    instance_availability_zone: '${SPANMILL_ZONE}'
+    instance_availability_zone: '${SPANMILL_ZONE:-}'
     # Keep it secret: with it, a client could send all its traces to one generator.
     cluster_seed: ${SPANMILL_CLUSTER_SEED}
   registry:
     collection_interval: 15s
     stale_duration: 15m
+    # Needed if several tenants write to one Prometheus: without this label, they write the same series.
+    # inject_tenant_id_as: tenant
   storage:
     remote_write:
       - name: prometheus

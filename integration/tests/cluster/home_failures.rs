@@ -3,8 +3,9 @@
 
 use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use spanmill_integration::binaries::binary;
-use spanmill_integration::{Clients, Counted, Network};
+use spanmill_integration::{Clients, Counted, Network, eventually};
 use tokio::time::sleep;
 
 use super::harness::{BETWEEN, Cluster, HOME_G1};
@@ -105,7 +106,24 @@ fn home_that_reaches_only_the_receiver_writes_nothing() -> anyhow::Result<()> {
                 &format!("ip daddr {home} ip saddr != {receiver}"),
             )
         },
-        async |_, network| network.stop_dropping("partition"),
+        async |cluster, network| {
+            let home = &cluster.generators[0];
+            eventually("the warning", || async {
+                let log = home.log();
+                ensure!(
+                    log.contains("reaches fewer than half of the nodes"),
+                    "{log}"
+                );
+                Ok(())
+            })
+            .await?;
+            let problems = home.ring().await?["problems"].to_string();
+            ensure!(
+                problems.contains("g1 reaches fewer than half"),
+                "{problems}"
+            );
+            network.stop_dropping("partition")
+        },
         Cluster::lost_by_former_homes,
     )
 }

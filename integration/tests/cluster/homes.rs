@@ -101,7 +101,8 @@ fn receiver_has_the_same_series_with_one_three_and_six_generators() -> anyhow::R
         let config = ClusterConfig::seeded_by(&[&d1, &g1])
             .with(&format!("metrics_generator: {{storage: {{remote_write: [{{url: '{}'}}]}}}}", sink.url()))?
             .with("{multitenancy_enabled: true, node_authentication: {token: token-of-the-cluster}}")?
-            .with("overrides: {defaults: {metrics_generator: {processors: [span-metrics], max_active_series: 10000}}}")?;
+            .with("overrides: {defaults: {metrics_generator: {processors: [span-metrics], max_active_series: 10000}}}")?
+            .with("overrides: {defaults: {metrics_generator: {home_generator: mistyped}}}")?;
         let mut generators = vec![Node::start(g1, Target::Generator, &config).await?];
         let mut d1 = Node::start(d1, Target::Distributor, &config).await?;
         let mut first = None;
@@ -129,6 +130,12 @@ fn receiver_has_the_same_series_with_one_three_and_six_generators() -> anyhow::R
                 "{series:?}"
             );
         }
+        eventually("the warning about home_generator", || async {
+            let logs: String = generators.iter().map(Node::log).collect();
+            ensure!(logs.contains("has no generator with this id"), "{logs}");
+            Ok(())
+        })
+        .await?;
         for node in generators.iter().chain([&d1]) {
             let scraped =
                 text_of(client().get(node.api("/metrics/generated?tenant=small"))).await?;

@@ -34,8 +34,8 @@ use telemetry::LogThrottle;
 
 pub use self::calls::Call;
 use self::calls::Outbox;
-pub use self::cluster_view::Observation;
 use self::cluster_view::{Awaited, ClusterView};
+pub use self::cluster_view::{Observation, has_quorum};
 pub use self::metrics::HomeMetrics;
 use self::tenant_home::{Step, TenantHome};
 use crate::dependencies::Dependencies;
@@ -47,6 +47,9 @@ const PUSH_COST_FACTOR: f64 = 2.0;
 
 /// The least time between two equal warnings.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The same for warnings about a setting, which may stay wrong for long.
+const SETTING_LOG_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// The identity of a generator in its cluster.
 #[derive(Clone, Debug)]
@@ -93,6 +96,7 @@ struct HomeState {
     unconfirmed_log: LogThrottle,
     rejection_log: LogThrottle,
     waiting_log: LogThrottle,
+    pin_log: LogThrottle,
 }
 
 /// Where the samples of a home go: to its spool, or to the receiver of a simulation.
@@ -135,6 +139,7 @@ impl Homes {
             unconfirmed_log: LogThrottle::new(LOG_INTERVAL),
             rejection_log: LogThrottle::new(LOG_INTERVAL),
             waiting_log: LogThrottle::new(LOG_INTERVAL),
+            pin_log: LogThrottle::new(SETTING_LOG_INTERVAL),
         });
         Self { tenants, state }
     }

@@ -65,7 +65,9 @@ pub use activity::{
 pub use config::GeneratorConfig;
 pub use dependencies::Dependencies;
 pub use generator::Generator;
-pub use homes::{Call, ClusterIdentity, HomeMetrics, Homes, Observation, shard_settings};
+pub use homes::{
+    Call, ClusterIdentity, HomeMetrics, Homes, Observation, has_quorum, shard_settings,
+};
 pub use inspection_report::{InspectionReport, ReasonExample, SpanDiscards};
 pub use instance::{ImportEdgesError, TenantLoad, TenantOverview, destinations, limits};
 pub use metrics::{Discards, GeneratorMetrics};

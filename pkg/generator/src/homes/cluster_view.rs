@@ -35,6 +35,8 @@ pub(super) struct ClusterView {
     pub(super) generation: u64,
     /// Since when this generator has had a quorum; `None` if it has none.
     quorum_since: Option<Instant>,
+    /// Since when it has had none.
+    no_quorum_since: Option<Instant>,
     /// Whether it has a quorum without the silent members.
     has_fresh_quorum: bool,
     /// Whether no other generator is known, and whether all known ones are alive.
@@ -71,15 +73,6 @@ impl Homes {
             .filter(|it| newcomers.iter().all(|(id, _)| *id != it.id))
             .collect();
         let has_quorum = is_quorum(&voters, |member| member.is_alive);
-        if before.observed_at.is_some() && has_quorum != before.has_quorum() {
-            match has_quorum {
-                true => tracing::info!("this generator reaches half of the nodes again"),
-                false => tracing::warn!(
-                    "this generator reaches fewer than half of the nodes, so it writes no samples; if the others \
-                     are gone for good, run `spanmillctl ring forget` for them"
-                ),
-            }
-        }
         self.state.metrics.set_quorum(has_quorum);
         let others = || {
             members
@@ -91,9 +84,10 @@ impl Homes {
         let has_stalled = before
             .observed_at
             .is_some_and(|at| now.duration_since(at) >= STALL);
-        self.state.view.store(Arc::new(ClusterView {
+        let view = ClusterView {
             generation: before.generation + u64::from(!Arc::ptr_eq(&before.placement, &placement)),
             quorum_since: has_quorum.then(|| before.quorum_since.unwrap_or(now)),
+            no_quorum_since: (!has_quorum).then(|| before.no_quorum_since.unwrap_or(now)),
             has_fresh_quorum: is_quorum(&voters, |it| it.is_alive && !silent.contains(&it.id)),
             is_alone: others().next().is_none(),
             is_complete: others().all(|other| other.is_alive),
@@ -102,11 +96,26 @@ impl Homes {
             observed_at: Some(now),
             stalled_at: has_stalled.then_some(now).or(before.stalled_at),
             placement: Arc::clone(&placement),
-        }));
+        };
+        match (before.has_lost_quorum(), view.has_lost_quorum()) {
+            (true, false) => tracing::info!("this generator reaches half of the nodes again"),
+            (false, true) => tracing::warn!(
+                "this generator reaches fewer than half of the nodes, so it writes no samples; if the others are \
+                 gone for good, run `spanmillctl ring forget` for them"
+            ),
+            _ => {}
+        }
+        self.state.view.store(Arc::new(view));
     }
 }
 
 impl ClusterView {
+    /// Returns whether it has had no quorum for longer than a start takes, at which other nodes seem dead.
+    fn has_lost_quorum(&self) -> bool {
+        let times = self.no_quorum_since.zip(self.observed_at);
+        times.is_some_and(|(since, now)| now.duration_since(since) >= SETTLING_TIME)
+    }
+
     /// Returns the newcomers among the members of the next view. `started_ms` is the incarnation of this node.
     fn newcomers(
         &self,
@@ -213,6 +222,11 @@ impl Awaited {
     }
 }
 
+/// Returns whether a generator that sees these members may write samples.
+pub fn has_quorum(members: &[Member]) -> bool {
+    is_quorum(&members.iter().collect::<Vec<_>>(), |it| it.is_alive)
+}
+
 /// Returns whether the reached members are enough to have the only home of a tenant.
 fn is_quorum(members: &[&Member], is_reached: impl Fn(&Member) -> bool) -> bool {
     let reached = members.iter().filter(|member| is_reached(member)).count();
@@ -257,11 +271,7 @@ mod tests {
                 ..member(number)
             });
             let members: Vec<_> = members.collect();
-            assert_eq!(
-                is_quorum(&members.iter().collect::<Vec<_>>(), |it| it.is_alive),
-                want,
-                "{nodes}"
-            );
+            assert_eq!(has_quorum(&members), want, "{nodes}");
         }
     }
 

@@ -242,6 +242,18 @@ impl<'a> Step<'a> {
         entry.order_generation = self.view.generation;
         entry.order_pause.set(self.now + ORDER_INTERVAL);
         let config = self.tenants.config_of(self.tenant);
+        let pinned = &config.home_generator;
+        if self.instance.as_ref().is_some_and(|it| it.is_home())
+            && !pinned.is_empty()
+            && self.view.member(pinned).is_none()
+            && self.state.pin_log.admit().is_some()
+        {
+            tracing::warn!(
+                tenant = %self.tenant,
+                home_generator = pinned,
+                "the ring has no generator with this id, so the tenant has another home; `spanmillctl ring` lists the ids"
+            );
+        }
         let shard = Shard::of(
             Arc::clone(&self.view.placement),
             self.tenant,

@@ -1,10 +1,11 @@
-//! Describes wrong clocks, rejected gossip, broken connections and differing settings, for `/ring`.
+//! Describes wrong clocks, rejected gossip, broken connections, a lost quorum and differing settings, for `/ring`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use generator::has_quorum;
 use model::{Clock, ClockState};
-use ring::{MemberStatus, Ring};
+use ring::{Member, MemberStatus, Ring};
 
 /// The maximum number of rejected senders that are listed.
 const MAX_REJECTED: usize = 10;
@@ -41,6 +42,13 @@ pub(super) fn describe(ring: &Ring, members: &[MemberStatus]) -> Vec<String> {
     }
     if let Some(isolation) = ring.isolation() {
         problems.push(format!("{own} has not joined the cluster: {isolation}"));
+    }
+    let placement = ring.view().placement();
+    let is_generator = |it: &Member| it.id == *own && it.role.generates();
+    if placement.members().iter().any(is_generator) && !has_quorum(placement.members()) {
+        problems.push(format!(
+            "{own} reaches fewer than half of the nodes, so it writes no samples"
+        ));
     }
     for (address, reason) in ring.rejected_peers().into_iter().take(MAX_REJECTED) {
         problems.push(format!("gossip of {} is rejected: {reason}", name(address)));
