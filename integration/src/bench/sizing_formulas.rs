@@ -17,19 +17,19 @@ const SENT: &str = "spanmill_remote_write_samples_sent_total";
 /// full speed.
 mod constants {
     /// CPU use of an idle process, in cores.
-    pub(super) const IDLE: f64 = 0.022;
+    pub(super) const IDLE: f64 = 0.025;
     /// CPU seconds for a span with span metrics, at moderate rates.
-    pub(super) const SPAN: f64 = 1.6e-6;
+    pub(super) const SPAN: f64 = 4.4e-6;
     /// CPU seconds for a sample, from its collection to the response of the receiver.
-    pub(super) const SAMPLE: f64 = 0.5e-6;
+    pub(super) const SAMPLE: f64 = 0.6e-6;
     /// CPU seconds for the collection of a tenant and its remote-write request.
-    pub(super) const COLLECTION: f64 = 0.35e-3;
+    pub(super) const COLLECTION: f64 = 0.6e-3;
     /// The memory of a process under load without series, in bytes.
-    pub(super) const BASE: f64 = 27e6;
+    pub(super) const BASE: f64 = 31e6;
     /// The memory of a series in bytes.
     pub(super) const SERIES: f64 = 32.0;
     /// The memory of an active tenant in bytes.
-    pub(super) const TENANT: f64 = 58e3;
+    pub(super) const TENANT: f64 = 66e3;
 }
 
 /// A load to measure.
@@ -213,8 +213,8 @@ mod tests {
             tenants: 0.0,
         };
         let idle = Resources {
-            cores: 0.022,
-            bytes: 27e6,
+            cores: 0.025,
+            bytes: 31e6,
         };
         assert_eq!(formula(1.0, nothing), idle);
         let some = Terms {
@@ -225,8 +225,8 @@ mod tests {
             tenants: 1e3,
         };
         let Resources { cores, bytes } = formula(2.0, some);
-        assert_eq!((cores * 1e3).round(), 2.0 * (22.0 + 160.0 + 50.0 + 35.0));
-        assert_eq!(bytes, 27e6 + 32e6 + 58e6);
+        assert_eq!((cores * 1e3).round(), 2.0 * (25.0 + 440.0 + 60.0 + 60.0));
+        assert_eq!(bytes, 31e6 + 32e6 + 66e6);
     }
 
     #[test]

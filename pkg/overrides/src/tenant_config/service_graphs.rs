@@ -16,7 +16,7 @@ pub struct ServiceGraphsConfig {
     #[schemars(with = "settings::duration::Text")]
     pub wait: Duration,
     /// Maximum number of spans that wait for their counterpart. Further spans are dropped and
-    /// counted. Each takes about 120 bytes of memory. Default: 1,000,000 (Tempo: 10,000).
+    /// counted. Each takes about 130 bytes of memory. Default: 1,000,000 (Tempo: 10,000).
     pub max_items: u64,
     /// Accepted for compatibility; one timer expires all edges. Has no effect.
     pub workers: u64,
