@@ -39,6 +39,8 @@ pub(super) struct ClusterView {
     no_quorum_since: Option<Instant>,
     /// Whether it has a quorum without the silent members.
     has_fresh_quorum: bool,
+    /// The last time at which it had a quorum only with them. Others may have taken it for dead then.
+    nearly_cut_off_at: Option<Instant>,
     /// Whether no other generator is known, and whether all known ones are alive.
     is_alone: bool,
     is_complete: bool,
@@ -84,11 +86,16 @@ impl Homes {
         let has_stalled = before
             .observed_at
             .is_some_and(|at| now.duration_since(at) >= STALL);
+        let has_fresh_quorum = is_quorum(&voters, |it| it.is_alive && !silent.contains(&it.id));
+        let is_nearly_cut_off = has_quorum && !has_fresh_quorum;
         let view = ClusterView {
             generation: before.generation + u64::from(!Arc::ptr_eq(&before.placement, &placement)),
             quorum_since: has_quorum.then(|| before.quorum_since.unwrap_or(now)),
             no_quorum_since: (!has_quorum).then(|| before.no_quorum_since.unwrap_or(now)),
-            has_fresh_quorum: is_quorum(&voters, |it| it.is_alive && !silent.contains(&it.id)),
+            has_fresh_quorum,
+            nearly_cut_off_at: is_nearly_cut_off
+                .then_some(now)
+                .or(before.nearly_cut_off_at),
             is_alone: others().next().is_none(),
             is_complete: others().all(|other| other.is_alive),
             is_waiting: awaited.is_some(),
@@ -162,9 +169,12 @@ impl ClusterView {
     }
 
     /// Returns whether a home may send samples that no other generator has confirmed. It must be sure that it is
-    /// not the one that is cut off.
+    /// not the one that is cut off, and was not when the copy failed.
     pub(super) fn may_write_unconfirmed(&self, now: Instant) -> bool {
-        self.has_fresh_quorum && self.is_reliable(now)
+        let is_long_ago = |at| now.saturating_duration_since(at) >= SETTLING_TIME;
+        self.has_fresh_quorum
+            && self.nearly_cut_off_at.is_none_or(is_long_ago)
+            && self.is_reliable(now)
     }
 
     /// Returns whether it has a quorum, and the generators that seem dead are really out of reach.

@@ -82,6 +82,12 @@ impl Cluster {
                 self.loss_percent = 20;
                 (0..3).for_each(|_| self.change(true));
                 self.loss_percent = 0;
+                // A generator whose last calls were lost has saved its counts, and must run once more.
+                for number in 1..self.nodes.len() {
+                    if self.nodes[number].process.is_none() {
+                        self.start(number);
+                    }
+                }
             }
             Scenario::Failures => (0..3).for_each(|_| self.fail()),
             Scenario::Imbalance => self.overload_home(),

@@ -53,9 +53,12 @@ impl Cluster {
 
     fn start_scrape(&mut self) -> Option<Pending> {
         let tenant = self.tenants[1].clone();
-        // The order of the node that the scraper reaches may differ, so any generator may be asked.
+        // The order of the node that the scraper reaches may differ, so every second scrape asks any generator.
         let order = Some(self.order(&tenant)).filter(|order| !order.is_empty())?;
-        let number = self.pick(&order);
+        let number = match self.now_ms.is_multiple_of(2 * INTERVAL_MS) {
+            true => order[0],
+            false => self.pick(&order),
+        };
         let homes = self.nodes[number].accepting()?;
         let instance = homes.tenants.get(&tenant)?;
         let reads_the_registry = match self.options.bug {
