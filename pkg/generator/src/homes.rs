@@ -48,7 +48,7 @@ const PUSH_COST_FACTOR: f64 = 2.0;
 /// The least time between two equal warnings.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The same for warnings about a setting, which may stay wrong for long.
+/// The least time between two warnings about a wrong setting.
 const SETTING_LOG_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// The identity of a generator in its cluster.

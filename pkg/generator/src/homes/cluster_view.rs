@@ -35,11 +35,11 @@ pub(super) struct ClusterView {
     pub(super) generation: u64,
     /// Since when this generator has had a quorum; `None` if it has none.
     quorum_since: Option<Instant>,
-    /// Since when it has had none.
+    /// Since when this generator has had no quorum; `None` if it has one.
     no_quorum_since: Option<Instant>,
     /// Whether it has a quorum without the silent members.
     has_fresh_quorum: bool,
-    /// The last time at which it had a quorum only with them. Others may have taken it for dead then.
+    /// The last time at which its quorum depended on silent members. Other nodes may have declared it dead then.
     nearly_cut_off_at: Option<Instant>,
     /// Whether no other generator is known, and whether all known ones are alive.
     is_alone: bool,
@@ -117,7 +117,7 @@ impl Homes {
 }
 
 impl ClusterView {
-    /// Returns whether it has had no quorum for longer than a start takes, at which other nodes seem dead.
+    /// Returns whether it has had no quorum for [`SETTLING_TIME`]. Shorter periods are normal after a start.
     fn has_lost_quorum(&self) -> bool {
         let times = self.no_quorum_since.zip(self.observed_at);
         times.is_some_and(|(since, now)| now.duration_since(since) >= SETTLING_TIME)

@@ -242,18 +242,6 @@ impl<'a> Step<'a> {
         entry.order_generation = self.view.generation;
         entry.order_pause.set(self.now + ORDER_INTERVAL);
         let config = self.tenants.config_of(self.tenant);
-        let pinned = &config.home_generator;
-        if self.instance.as_ref().is_some_and(|it| it.is_home())
-            && !pinned.is_empty()
-            && self.view.member(pinned).is_none()
-            && self.state.pin_log.admit().is_some()
-        {
-            tracing::warn!(
-                tenant = %self.tenant,
-                home_generator = pinned,
-                "the ring has no generator with this id, so the tenant has another home; `spanmillctl ring` lists the ids"
-            );
-        }
         let shard = Shard::of(
             Arc::clone(&self.view.placement),
             self.tenant,
@@ -273,6 +261,19 @@ impl<'a> Step<'a> {
             entry.as_helper.claim_pause = Pause::default();
             entry.as_home.failures = 0;
             self.replace_lost_copy();
+        }
+        self.warn_of_unknown_pin(&config.home_generator);
+    }
+
+    /// Logs a warning on the home if the tenant is pinned to a generator that the ring does not have.
+    fn warn_of_unknown_pin(&self, home_generator: &str) {
+        let is_unknown = !home_generator.is_empty() && self.view.member(home_generator).is_none();
+        if is_unknown && self.home().is_some() && self.state.pin_log.admit().is_some() {
+            tracing::warn!(
+                tenant = %self.tenant,
+                home_generator,
+                "the ring has no generator with this id, so the tenant has another home; `spanmillctl ring` lists the ids"
+            );
         }
     }
 

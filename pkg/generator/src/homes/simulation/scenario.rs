@@ -1,4 +1,4 @@
-//! The scenarios of the simulation: what happens to a cluster, and what must be true at the end.
+//! The scenarios of the simulation: changes and failures of a cluster, and the checks at the end of a run.
 
 use ring::{MemberState, Shard};
 
@@ -9,12 +9,12 @@ use super::node::{COLLECTION_INTERVAL_MS, DEAD_MS};
 /// The `max_active_series` of tenants in runs with a limit. They send more span names.
 const SERIES_LIMIT: u64 = 3;
 
-/// What happens to a cluster.
+/// The changes or failures of one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scenario {
     /// An operator adds, removes, pauses and restarts generators.
     Changes,
-    /// The same while calls get lost and the receiver is down. All generators may restart.
+    /// An operator makes these changes while calls get lost and the receiver is down. All generators may restart.
     RoughChanges,
     /// Generators crash, freeze or are cut off.
     Failures,
