@@ -31,6 +31,10 @@ pub(super) struct MergedTenant {
     status: Option<TenantResponse>,
     /// Whether a node with series was added, so that the limits are known.
     has_series: bool,
+    /// The spans and bytes of each node.
+    received: Vec<(TotalAndRate, TotalAndRate)>,
+    /// The longest period of their rates.
+    rate_over_seconds: f64,
 }
 
 impl MergedTenant {
@@ -44,6 +48,8 @@ impl MergedTenant {
             spans_per_second: other.spans.per_second,
         };
         other.nodes = Vec::from_iter((has_series || is_helper).then_some(share));
+        self.received.push((other.spans, other.bytes));
+        self.rate_over_seconds = self.rate_over_seconds.max(other.rate_over_seconds);
         let Some(sum) = &mut self.status else {
             self.status = Some(other);
             self.has_series = has_series;
@@ -55,14 +61,10 @@ impl MergedTenant {
         if has_series && !self.has_series {
             sum.series.limit = other.series.limit;
             sum.label_sets.limit = other.label_sets.limit;
-            sum.rate_over_seconds = other.rate_over_seconds;
         }
         self.has_series |= has_series;
         add_count_and_limit(&mut sum.series, other.series, add_limits);
         add_count_and_limit(&mut sum.label_sets, other.label_sets, add_limits);
-        add_total_and_rate(&mut sum.spans, other.spans);
-        add_total_and_rate(&mut sum.bytes, other.bytes);
-        sum.rate_over_seconds = sum.rate_over_seconds.max(other.rate_over_seconds);
         sum.values_per_label_limit = sum.values_per_label_limit.max(other.values_per_label_limit);
         sum.overflowed_spans += other.overflowed_spans;
         sum.waiting_spans += other.waiting_spans;
@@ -80,6 +82,10 @@ impl MergedTenant {
     /// Returns the merged status.
     pub(super) fn finish(self) -> TenantResponse {
         let mut status = self.status.expected().unwrap_or_default();
+        let (spans, bytes): (Vec<_>, Vec<_>) = self.received.into_iter().unzip();
+        status.spans = sum_over(&spans, self.rate_over_seconds);
+        status.bytes = sum_over(&bytes, self.rate_over_seconds);
+        status.rate_over_seconds = self.rate_over_seconds;
         status.nodes.sort_by(|a, b| a.node.cmp(&b.node));
         status
     }
@@ -97,9 +103,17 @@ fn add_count_and_limit(sum: &mut CountAndLimit, other: CountAndLimit, add_limits
     }
 }
 
-fn add_total_and_rate(sum: &mut TotalAndRate, other: TotalAndRate) {
-    sum.total += other.total;
-    sum.per_second += other.per_second;
+/// Adds up totals, and rates for a period of `seconds`.
+///
+/// After a move, the rate of the new home covers only a part of this period, and the former home still reports
+/// the rest. So a node adds at most its total, spread over the whole period.
+fn sum_over(nodes: &[TotalAndRate], seconds: f64) -> TotalAndRate {
+    let mut sum = TotalAndRate::default();
+    for node in nodes {
+        sum.total += node.total;
+        sum.per_second += node.per_second.min(node.total as f64 / seconds);
+    }
+    sum
 }
 
 /// The same values may occur on all nodes, so the maximum is taken instead of the sum.
@@ -254,6 +268,25 @@ mod tests {
             (6, 9.0)
         );
         assert_eq!(destination.dropped_samples["refused"], 4);
+    }
+
+    #[test]
+    fn rate_stays_the_same_when_a_tenant_moves() {
+        let node = |total, per_second, over_seconds| {
+            let mut node = generator(1, 0.0);
+            node.status.spans = TotalAndRate { total, per_second };
+            node.status.rate_over_seconds = over_seconds;
+            node
+        };
+        // The tenant sends 100 spans per second, and moved ten seconds ago.
+        let mut sum = MergedTenant::default();
+        sum.add(&"new".into(), node(1_000, 100.0, 10.0));
+        sum.add(&"former".into(), node(90_000, 80.0, 50.0));
+        let status = sum.finish();
+        assert_eq!(
+            (status.spans.per_second, status.rate_over_seconds),
+            (100.0, 50.0)
+        );
     }
 
     #[test]
