@@ -195,8 +195,8 @@ fn commands(members: &[MemberSummary]) -> Markup {
         div.columns {
             section {
                 h3 { "Remove a generator for good" }
-                (copied("drain", "spanmillctl prepare-downscale\nkill \"$(pidof spanmill)\"\n"))
-                p.dim { "Other generators continue its series. Afterwards its data directory can be deleted." }
+                (copied("drain", "spanmillctl prepare-downscale\n"))
+                p.dim { "Then stop it with SIGTERM. Other generators continue its series. Afterwards its data directory can be deleted." }
             }
             section {
                 h3 { "Send no new spans to a generator" }

@@ -102,6 +102,7 @@ pub(super) fn one(tenant: &TenantResponse) -> String {
         .left("NODE", |it| &it.node)
         .right("SERIES", |it| it.series)
         .right("SPANS/S", |it| format!("{:.1}", it.spans_per_second))
+        .left("ROLE", |it| if it.is_helper { "helper" } else { "home" })
         .append_to(&mut text);
     missing(&mut text, &tenant.missing);
     text

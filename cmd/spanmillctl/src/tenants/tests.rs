@@ -120,6 +120,27 @@ spool on disk     4.0 KiB
 }
 
 #[test]
+fn details_name_the_home_and_the_helpers() {
+    let node = |node: &str, series| api::tenants::TenantNode {
+        node: node.to_owned(),
+        is_helper: series == 0,
+        series,
+        spans_per_second: 5.0,
+    };
+    let tenant = TenantResponse {
+        nodes: vec![node("g1", 0), node("g2", 100)],
+        ..acme()
+    };
+    let want = "
+NODE  SERIES  SPANS/S  ROLE
+g1         0      5.0  helper
+g2       100      5.0  home
+";
+    let text = tenant_tables::one(&tenant);
+    assert!(text.ends_with(want), "{text}");
+}
+
+#[test]
 fn query_is_escaped_and_has_no_empty_values() {
     let path = path(
         "/api/v1/tenants",
