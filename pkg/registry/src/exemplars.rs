@@ -4,6 +4,7 @@
 //! no memory for them.
 
 use model::Exemplar;
+use telemetry::Expected as _;
 
 /// Marks the end of a list.
 pub(crate) const NONE: u32 = u32::MAX;
@@ -85,21 +86,28 @@ impl Exemplars {
     #[inline]
     pub(crate) fn set(&mut self, head: &mut u32, cell: u16, exemplar: Exemplar, sequence: u64) {
         let mut at = *head;
-        while let Some(entry) = self.get_mut(at) {
+        while let Some(entry) = self.get(at) {
             if entry.cell == cell {
-                // Once a consumer has received the exemplar of a sampled trace, its flag no longer
-                // protects it.
-                let ignored = if entry.received_by == 0 { 0 } else { SAMPLED };
-                if sequence | ignored >= entry.sequence | ignored {
-                    entry.exemplar = exemplar;
-                    entry.sequence = sequence;
-                    entry.received_by = 0;
-                }
-                return;
+                return self.replace(at, exemplar, sequence);
             }
             at = entry.next;
         }
         self.push(head, cell, exemplar, sequence, 0);
+    }
+
+    /// Replaces the exemplar at a position, by the rules of [`set`](Self::set).
+    #[inline]
+    pub(crate) fn replace(&mut self, at: u32, exemplar: Exemplar, sequence: u64) {
+        let Some(entry) = self.get_mut(at).expected() else {
+            return;
+        };
+        // Once a consumer has received the exemplar of a sampled trace, its flag no longer protects it.
+        let ignored = if entry.received_by == 0 { 0 } else { SAMPLED };
+        if sequence | ignored >= entry.sequence | ignored {
+            entry.exemplar = exemplar;
+            entry.sequence = sequence;
+            entry.received_by = 0;
+        }
     }
 
     /// Adds an exemplar for a cell that has none. `received_by` has the flags of consumers that have

@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use telemetry::Expected;
 
 use self::key_table::MISSING;
-use self::lane_table::{LaneTable, MERGE_ROWS};
+use self::lane_table::{LaneTable, MERGE_ROWS, PREFETCH_DISTANCE};
 use crate::table::{Resolved, Table};
 use crate::tables::{KeyVersions, TableId, Tables};
 use crate::update::{Applied, InvalidLabels, Update};
@@ -99,9 +99,15 @@ impl Lanes {
         };
         let (schema, positions) = (&*id.schema, &mut lane.positions);
         rows.find_all(updates, positions);
-        rows.prefetch(positions, schema.width());
+        let mut later = positions.iter();
+        for position in later.by_ref().take(PREFETCH_DISTANCE) {
+            rows.prefetch(*position, schema.width());
+        }
         let mut known = 0;
         for (update, position) in updates.iter().zip(&*positions) {
+            if let Some(later) = later.next() {
+                rows.prefetch(*later, schema.width());
+            }
             if *position != MISSING
                 && let Some(row) = rows.row_at(*position, schema.width())
             {

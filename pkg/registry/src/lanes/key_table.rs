@@ -1,8 +1,9 @@
 //! A hash table from lane keys to slots, with open addressing.
 //!
-//! A look-up touches one or two cache lines of 24-byte entries. All keys of a batch are looked up
-//! in a tight loop, so that the CPU can overlap their cache misses.
+//! A look-up touches one or two cache lines of 24-byte entries. The keys of a batch are
+//! prefetched, so that their cache misses overlap.
 
+use prefetch_index::prefetch_index;
 use telemetry::broken_invariant;
 
 use crate::allocation_size::padded_capacity;
@@ -40,6 +41,16 @@ pub(crate) struct KeyTable {
 impl KeyTable {
     pub(crate) fn len(&self) -> usize {
         self.len
+    }
+
+    /// Starts to load the entry at which the search for a key begins.
+    #[inline]
+    pub(crate) fn prefetch(&self, key: LaneKey) {
+        let mask = self.entries.len().saturating_sub(1);
+        let position = halves(key)[0] as usize & mask;
+        // An entry can lie in two cache lines.
+        prefetch_index(&self.entries, position);
+        prefetch_index(&self.entries, position + 1);
     }
 
     /// Returns the position of a key, or [`MISSING`]. It is valid until the next insertion.

@@ -2,6 +2,7 @@
 //! since the last merge. Every span passes through [`LaneTable::add`].
 
 use model::Exemplar;
+use prefetch_index::prefetch_index;
 use telemetry::{Expected, broken_invariant};
 
 use super::key_table::KeyTable;
@@ -13,7 +14,7 @@ use crate::schema::{MetricKind, NativeColumn, Schema};
 use crate::table::Table;
 use crate::update::Update;
 
-/// The number of rows at which a lane is merged: 1.2 MB of span metrics with exemplars.
+/// The number of rows at which a lane is merged: 1.5 MB of span metrics with exemplars.
 ///
 /// Merging a row early costs about 200 instructions. Keeping it longer costs its memory in every
 /// lane.
@@ -23,10 +24,12 @@ const KEPT_ROWS: usize = 4096;
 /// The number of rows for which a lane allocates memory at first.
 const FIRST_ROWS: usize = 64;
 /// The number of exemplars between two merges up to which a later one replaces an earlier one. After that, buckets
-/// keep theirs: finding it is a walk through a list, with a cache miss for each step.
+/// keep theirs, which saves two cache misses for each span.
 const REPLACED_EXEMPLARS: u32 = 4_096;
 /// The number of cells in a cache line.
 const CELLS_PER_LINE: usize = 8;
+/// The number of updates by which loading a row is ahead of adding to it.
+pub(crate) const PREFETCH_DISTANCE: usize = 12;
 
 /// The part of a lane that belongs to one table.
 #[derive(Debug, Default)]
@@ -37,6 +40,8 @@ pub(crate) struct LaneTable {
     /// The slot and the exemplars of each row.
     heads: Vec<RowHead>,
     exemplars: Exemplars,
+    /// The position in `exemplars` for each cell of `rows`. It is valid if [`RowHead::with_exemplar`] has the cell.
+    exemplar_positions: Vec<u32>,
     /// The number of exemplars that were set since the last merge.
     set_exemplars: u32,
     /// The buckets of native histograms, in the initial resolution of the metric.
@@ -65,27 +70,36 @@ impl LaneTable {
     /// Looks up all keys of a batch.
     pub(crate) fn find_all(&self, updates: &[Update], positions: &mut Vec<u32>) {
         positions.clear();
-        positions.extend(updates.iter().map(|update| self.keys.find(update.key)));
+        let mut later = updates.iter();
+        // A search takes less time than an addition, so it has to look further ahead.
+        for update in later.by_ref().take(2 * PREFETCH_DISTANCE) {
+            self.keys.prefetch(update.key);
+        }
+        positions.extend(updates.iter().map(|update| {
+            later.next().inspect(|later| self.keys.prefetch(later.key));
+            self.keys.find(update.key)
+        }));
     }
 
-    /// Loads the rows of a batch into the cache. These loads do not depend on each other, so their misses overlap.
-    /// A key may still point to a row that a merge has removed.
-    pub(crate) fn prefetch(&self, positions: &[u32], width: usize) {
-        let mut sum = 0;
-        for row in positions
-            .iter()
-            .filter_map(|position| self.keys.row(*position))
-        {
-            let cells = self
-                .rows
-                .get(row * width..(row + 1) * width)
-                .unwrap_or_default();
-            for cell in cells.iter().step_by(CELLS_PER_LINE).chain(cells.last()) {
-                sum ^= cell.to_bits();
-            }
-            sum ^= self.heads.get(row).map_or(0, |head| head.with_exemplar);
+    /// Starts to load the row of the key at a position. The key may still point to a row that a merge has removed.
+    #[inline]
+    pub(crate) fn prefetch(&self, position: u32, width: usize) {
+        let Some(row) = self.keys.row(position) else {
+            return;
+        };
+        let (first, last) = (row * width, ((row + 1) * width).saturating_sub(1));
+        for cell in (first..last).step_by(CELLS_PER_LINE) {
+            prefetch_index(&self.rows, cell);
         }
-        std::hint::black_box(sum);
+        prefetch_index(&self.rows, last);
+        prefetch_index(&self.heads, row);
+        if let Some(pages) = self.bucket_heads.get(row) {
+            self.buckets.prefetch(*pages);
+        }
+        if self.set_exemplars < REPLACED_EXEMPLARS {
+            prefetch_index(&self.exemplar_positions, first);
+            prefetch_index(&self.exemplar_positions, last);
+        }
     }
 
     /// Returns the row for the key at a position, and adds it if the lane has none yet.
@@ -115,6 +129,7 @@ impl LaneTable {
             with_sampled: 0,
         });
         self.rows.resize(self.rows.len() + width, 0.0);
+        self.exemplar_positions.resize(self.rows.len(), NONE);
         row
     }
 
@@ -140,6 +155,9 @@ impl LaneTable {
         let cells = padded_capacity::<f64>(wanted * width);
         self.rows
             .reserve_exact(cells.saturating_sub(self.rows.len()));
+        let positions = padded_capacity::<u32>(wanted * width);
+        self.exemplar_positions
+            .reserve_exact(positions.saturating_sub(self.rows.len()));
     }
 
     /// Adds an update to a row.
@@ -221,6 +239,7 @@ impl LaneTable {
                     let is_kept = as_good & bit != 0 && self.set_exemplars >= REPLACED_EXEMPLARS;
                     if !is_kept && update.trace_id != [0; 16] {
                         self.set_exemplars = self.set_exemplars.saturating_add(1);
+                        let has_one = head.with_exemplar & bit != 0;
                         head.with_exemplar |= bit;
                         head.with_sampled |= if update.is_sampled { bit } else { 0 };
                         let exemplar = Exemplar {
@@ -231,8 +250,18 @@ impl LaneTable {
                         let sampled = if update.is_sampled { SAMPLED } else { 0 };
                         let at = sequence << 32 | u64::from(update.order);
                         let at = at & !SAMPLED | sampled;
-                        self.exemplars
-                            .set(&mut head.exemplars, cell as u16, exemplar, at);
+                        let list = &mut head.exemplars;
+                        match self.exemplar_positions.get_mut(start + cell) {
+                            Some(position) if has_one => {
+                                self.exemplars.replace(*position, exemplar, at)
+                            }
+                            Some(position) if bit != 0 => {
+                                self.exemplars.push(list, cell as u16, exemplar, at, 0);
+                                *position = *list;
+                            }
+                            // A cell without a bit has to be searched in the list.
+                            _ => self.exemplars.set(list, cell as u16, exemplar, at),
+                        }
                     }
                 }
             }
@@ -273,6 +302,9 @@ impl LaneTable {
         self.rows.clear();
         self.rows
             .shrink_to(padded_capacity::<f64>(KEPT_ROWS * width));
+        self.exemplar_positions.clear();
+        self.exemplar_positions
+            .shrink_to(padded_capacity::<u32>(KEPT_ROWS * width));
         self.heads.clear();
         self.heads.shrink_to(KEPT_ROWS);
         self.exemplars.clear();
@@ -289,6 +321,7 @@ impl LaneTable {
         self.keys.clear();
         self.rows.shrink_to_fit();
         self.heads.shrink_to_fit();
+        self.exemplar_positions.shrink_to_fit();
         self.exemplars = Exemplars::default();
         self.buckets.shrink_to(0);
         self.bucket_heads.shrink_to_fit();

@@ -3,6 +3,7 @@
 //! The buckets of one row are a sorted list of pages in contiguous memory. So finding a bucket in a
 //! row that is in no CPU cache takes only a few cache misses.
 
+use prefetch_index::prefetch_index;
 use telemetry::Expected;
 
 /// Stands for a row without pages.
@@ -15,6 +16,8 @@ const BUCKETS: usize = 4;
 const BITS: u32 = BUCKETS.trailing_zeros();
 /// The number of pages for which an emptied list keeps its memory.
 const KEPT_PAGES: usize = 8;
+/// The most pages of a row that are loaded ahead. In a longer list, a search reads only a few of them.
+const PREFETCHED_PAGES: usize = 32;
 
 #[derive(Clone, Copy, Debug)]
 struct Page {
@@ -67,6 +70,15 @@ impl BucketPages {
         let was_empty = *count == 0.0;
         *count += weight;
         was_empty
+    }
+
+    /// Starts to load the pages of a row.
+    #[inline]
+    pub(crate) fn prefetch(&self, head: u32) {
+        let list = self.lists.get(head as usize).map_or(&[][..], Vec::as_slice);
+        for page in 0..list.len().min(PREFETCHED_PAGES) {
+            prefetch_index(list, page);
+        }
     }
 
     fn new_list(&mut self) -> u32 {

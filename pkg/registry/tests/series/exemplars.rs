@@ -18,6 +18,23 @@ fn last_exemplar_of_a_bucket_is_sent_once() {
     assert_eq!(collect(&registry, 6).exemplars[id].value, 0.3);
 }
 
+/// A lane finds the exemplars of the first 64 cells of a row by their position, and others in a list.
+#[test]
+fn later_span_replaces_only_the_exemplar_of_its_own_series_and_bucket() {
+    let (registry, _) = registry(0);
+    let table = registry.add_table(schema_with((1..=100).map(f64::from).collect()));
+    let places = [("a", 1.0), ("b", 1.0), ("a", 2.0), ("a", 99.0), ("b", 99.0)];
+    for below in [0.5, 0.25] {
+        let spans = places.map(|(value, le)| (value, value, le - below));
+        push(&registry, &table, 1, &spans);
+    }
+    let exemplars = collect(&registry, 2).exemplars.into_iter();
+    let got: BTreeMap<_, _> = exemplars.map(|(id, it)| (id, it.value)).collect();
+    let want =
+        places.map(|(value, le)| (format!("latency_bucket{{v={value},le={le}}}"), le - 0.25));
+    assert_eq!(got, want.into());
+}
+
 /// Two Prometheus servers scrape the same endpoint.
 #[test]
 fn exemplar_is_in_every_scrape_until_two_more_collections() {

@@ -119,13 +119,19 @@ impl EdgeStore {
         let order = Order::of(halves);
         let mut labels = self.label_cache.of(halves, self.items(), describe);
         edges.learn_shared_roots(halves, &labels);
-        for (shard, start) in self.shards().iter().zip(order.first) {
-            if start == END {
-                continue;
+        let used = self.shards().iter().zip(order.first);
+        let used = used.filter(|(_, start)| *start != END);
+        // The next shard is loaded while this one is matched.
+        let mut prefetches = used.clone().map(|(shard, start)| {
+            let list = order.list(start, halves);
+            if let Some(shard) = shard.try_lock() {
+                shard.prefetch(list.map(|(_, half, hash)| (half, hash)));
             }
+        });
+        prefetches.next();
+        for (shard, start) in used {
+            prefetches.next();
             let mut shard = shard.lock();
-            let list = || order.list(start, halves);
-            shard.prefetch(list().map(|(_, half, hash)| (half, hash)));
             // Before matching, so that new spans take the places of old ones while these are in the cache.
             shard.limit_settled(rules.max_settled);
             let before = Counts::of(&shard);
@@ -141,7 +147,7 @@ impl EdgeStore {
             if room < halves.len() as i64 {
                 matcher.expire();
             }
-            for (position, &(mut half), hash) in list() {
+            for (position, &(mut half), hash) in order.list(start, halves) {
                 let labels = labels.get_mut(position).map(std::mem::take);
                 let id = half.trace_id;
                 half.source = half.source.wrapping_add(first);

@@ -5,6 +5,7 @@
 //! always the next to expire, and no timer or search is needed. The arena consists of blocks that
 //! never move, so that growing copies nothing.
 
+use prefetch_index::prefetch_index;
 use registry::KeyHasher;
 use telemetry::Expected as _;
 
@@ -244,6 +245,18 @@ impl SpanArena {
         self.blocks
             .get_mut(position / BLOCK)?
             .get_mut(position % BLOCK)
+    }
+
+    /// Starts to load the oldest span of a list.
+    #[inline]
+    pub(super) fn prefetch_first(&self, list: SpanList) {
+        if let Some(position) = self.first(list).map(|position| position as usize)
+            && let Some(block) = self.blocks.get(position / BLOCK)
+        {
+            // A span lies in two cache lines.
+            prefetch_index(block, position % BLOCK);
+            prefetch_index(block, position % BLOCK + 1);
+        }
     }
 
     fn ends(&mut self, list: SpanList) -> &mut Ends {

@@ -1,8 +1,6 @@
 //! One shard of the edge store: the spans of some traces, with hash tables to find them by their
 //! own id and by that of their parent.
 
-use std::hint::black_box;
-
 use telemetry::Expected as _;
 
 use super::edge_store::Location;
@@ -90,22 +88,20 @@ impl Shard {
         pending.filter(|pending| pending.since() == place.since)
     }
 
-    /// Loads the entries that matching will search into the cache. These loads do not depend on each
-    /// other, so their misses overlap.
+    /// Starts to load what [`limit_settled`](Self::limit_settled) and matching these half-edges will read.
     #[inline]
     pub(super) fn prefetch<'a>(&self, halves: impl Iterator<Item = (&'a HalfEdge, TraceHash)>) {
-        black_box(halves.fold(0, |sum, (half, trace)| {
+        self.spans.prefetch_first(SpanList::Settled);
+        for (half, trace) in halves {
             let (own, parent) = (trace.with(half.span_id), trace.with(half.parent_span_id));
             // A client may have the id of an earlier client, and a server that of its client.
-            sum ^ self.callers.prefetch(own)
-                ^ self.callees.prefetch(own)
-                ^ self.callees.prefetch(parent)
-                ^ self.callers.prefetch(if half.role == Role::Server {
-                    parent
-                } else {
-                    own
-                })
-        }));
+            self.callers.prefetch(own);
+            self.callees.prefetch(parent);
+            match half.role {
+                Role::Server => self.callers.prefetch(parent),
+                Role::Client | Role::Internal => self.callees.prefetch(own),
+            }
+        }
     }
 
     /// Finds a span that can call others, by its id.
@@ -226,10 +222,9 @@ impl Shard {
     /// Removes the oldest settled spans until at most `most` are left.
     pub(super) fn limit_settled(&mut self, most: usize) {
         let excess = self.spans.len(SpanList::Settled).saturating_sub(most);
-        let oldest = self.spans.iter(SpanList::Settled).take(excess);
-        black_box(oldest.fold(0, |sum, (_, span)| {
-            sum ^ self.callers.prefetch(span.hash_as_caller())
-        }));
+        for (_, span) in self.spans.iter(SpanList::Settled).take(excess) {
+            self.callers.prefetch(span.hash_as_caller());
+        }
         while self.spans.len(SpanList::Settled) > most
             && let Some(first) = self.spans.first(SpanList::Settled)
             && let Some(trace) = self.trace_of(first)

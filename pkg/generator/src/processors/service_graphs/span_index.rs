@@ -4,6 +4,7 @@
 //! or a removal reads one cache line, which [`SpanIndex::prefetch`] can load early. hashbrown reads
 //! two, one after the other: docs/adr/0033-index-of-the-edge-store.md.
 
+use prefetch_index::prefetch_index;
 use telemetry::Expected as _;
 
 const FIRST_CAPACITY: usize = 8;
@@ -37,11 +38,10 @@ impl SpanIndex {
         self.entries.capacity() * size_of::<Entry>()
     }
 
-    /// Reads the entry at which the search for a hash starts. The caller must use the result.
+    /// Starts to load the entry at which the search for a hash begins.
     #[inline]
-    pub(super) fn prefetch(&self, hash: u32) -> u32 {
-        let entry = self.entries.get(hash as usize & self.mask());
-        entry.map_or(0, |entry| entry.hash)
+    pub(super) fn prefetch(&self, hash: u32) {
+        prefetch_index(&self.entries, hash as usize & self.mask());
     }
 
     /// Returns the positions with a hash.
@@ -94,7 +94,7 @@ impl SpanIndex {
 
     #[inline]
     fn mask(&self) -> usize {
-        self.entries.len().wrapping_sub(1)
+        self.entries.len().saturating_sub(1)
     }
 
     /// Returns the entries from `start` to the next vacant one, with their indexes.
