@@ -13,11 +13,13 @@ use super::harness::{BETWEEN, Cluster, HOME_G1};
 const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Lets g1 fail under load for longer than an interval, and return. Checks that at most the spans of one interval
-/// are lost. `reported` returns the number of lost spans that the cluster reports.
+/// are lost. `reported` returns the number of lost spans that the cluster reports. It may be too high by the
+/// spans of `max_excess` intervals.
 fn home_fails(
     fail: impl AsyncFnOnce(&mut Cluster, &mut Network) -> anyhow::Result<()>,
     repair: impl AsyncFnOnce(&mut Cluster, &mut Network) -> anyhow::Result<()>,
     reported: impl AsyncFnOnce(&Cluster) -> anyhow::Result<u64>,
+    max_excess: f64,
 ) -> anyhow::Result<()> {
     Network::run(async |mut network| {
         let interval = format!(
@@ -66,6 +68,11 @@ fn home_fails(
              an interval has at most {of_interval}",
             sent.spans
         );
+        let excess = (counted + reported).saturating_sub(sent.spans + unsure);
+        ensure!(
+            excess as f64 <= max_excess * of_interval as f64,
+            "{excess} spans are reported as lost, but counted"
+        );
         cluster.check_series_continue()?;
         cluster.stop_nodes().await
     })
@@ -77,6 +84,40 @@ fn killed_home_costs_one_interval_at_most() -> anyhow::Result<()> {
         async |cluster, _| cluster.generators[0].kill().await,
         async |cluster, _| cluster.generators[0].begin(),
         Cluster::possibly_lost,
+        // It can crash while a copy is on its way.
+        1.5,
+    )
+}
+
+/// Distributors know only from responses that the copy of such a recent collection is complete.
+#[test]
+fn home_killed_just_after_a_collection_has_few_possibly_lost_spans() -> anyhow::Result<()> {
+    home_fails(
+        async |cluster, _| {
+            let before = Counted::read(&cluster.sink.received()).spans;
+            eventually("the next collection", || async {
+                ensure!(Counted::read(&cluster.sink.received()).spans > before);
+                Ok(())
+            })
+            .await?;
+            for distributor in &cluster.distributors {
+                let pushes = async || {
+                    let metrics = distributor.metrics().await?;
+                    anyhow::Ok(metrics.sum("spanmill_distributor_generator_pushes_total", &[]))
+                };
+                // Responses to the first ones can be older than the copy.
+                let wanted = pushes().await? + 5.0;
+                eventually("responses of the home", || async {
+                    ensure!(pushes().await? >= wanted);
+                    Ok(())
+                })
+                .await?;
+            }
+            cluster.generators[0].kill().await
+        },
+        async |cluster, _| cluster.generators[0].begin(),
+        Cluster::possibly_lost,
+        0.3,
     )
 }
 
@@ -86,6 +127,7 @@ fn frozen_home_writes_nothing_when_it_continues() -> anyhow::Result<()> {
         async |cluster, _| cluster.generators[0].signal("STOP").await,
         async |cluster, _| cluster.generators[0].signal("CONT").await,
         Cluster::lost_by_former_homes,
+        1.5,
     )
 }
 
@@ -125,5 +167,6 @@ fn home_that_reaches_only_the_receiver_writes_nothing() -> anyhow::Result<()> {
             network.stop_dropping("partition")
         },
         Cluster::lost_by_former_homes,
+        1.5,
     )
 }

@@ -46,6 +46,7 @@ use self::connection::{Connection, Target, Tcp};
 use self::metrics::GeneratorMetrics;
 use self::push_batcher::PushBatcher;
 use self::tls::ClientTls;
+use self::uncollected_spans::FAILURE_DETECTION_TIME;
 
 const NODE_TOKEN: HeaderName = HeaderName::from_static(NODE_TOKEN_HEADER);
 
@@ -265,6 +266,15 @@ impl GeneratorClients {
             in_flight: MemoryBudget::new(config.max_in_flight_bytes.as_u64()),
             metrics,
         }
+    }
+}
+
+impl GeneratorClient {
+    /// Returns whether the generator has just begun to refuse connections, as it does after a crash. If that
+    /// lasts and the ring keeps the generator, the cause is a firewall.
+    pub(crate) fn has_just_crashed(&self) -> bool {
+        let since = self.connection.refused_since();
+        since.is_some_and(|since| since.elapsed() < FAILURE_DETECTION_TIME)
     }
 }
 

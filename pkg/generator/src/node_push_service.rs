@@ -28,7 +28,8 @@ use server::authentication::PeerIdentity;
 use server::grpc::{MessageBody, accept_call, call_routes, unary};
 use server::memory_budget::INITIAL_RESERVATION_BYTES;
 use server::nodes::{
-    NODE_PUSH, NODE_PUSH_ALL, NODE_TAKE_ALL_EDGES, NODE_TAKE_EDGES, NotApplied, PushMetadata,
+    COPY_AGE_HEADER, MAX_COPY_AGE, NODE_PUSH, NODE_PUSH_ALL, NODE_TAKE_ALL_EDGES, NODE_TAKE_EDGES,
+    NotApplied, PushMetadata,
 };
 use server::{DirectRoute, MemoryBudget, NodeAuthentication, RequestMemory, Tenancy};
 use telemetry::LogThrottle;
@@ -177,6 +178,7 @@ impl NodePushService {
             let budget = &self.0.dependencies.budget;
             let _ = memory.reserve(budget, &metadata.tenant, INITIAL_RESERVATION_BYTES);
         }
+        let mut copy_age = None;
         let response = unary(body, async |message| {
             memory.wait_for_cpu().await;
             match path {
@@ -187,6 +189,7 @@ impl NodePushService {
             // Metadata of another version. Another generator may be able to read it.
             let metadata = metadata.map_err(|error| Status::unimplemented(error.to_string()))?;
             let instance = self.0.dependencies.generator.tenants.get(&metadata.tenant);
+            copy_age = instance.as_ref().and_then(|it| it.role().copy_age());
             if instance.is_none_or(|instance| instance.push_may_block()) {
                 // The connection must go on answering pings, and the pushes of other tenants.
                 server::leave_connection_task().await;
@@ -199,10 +202,16 @@ impl NodePushService {
             let outcome = self.push(&metadata, message, now)?;
             Ok(Bytes::from(outcome_message(outcome).encode_to_vec()))
         });
-        let response = response.await;
+        let mut response = response.await;
         if memory.rejection().is_some() {
             self.0.dependencies.metrics.rejected(NotApplied::Overloaded);
             return NotApplied::Overloaded.grpc_status().into_http();
+        }
+        if let Some(age) = copy_age.filter(|age| *age < MAX_COPY_AGE) {
+            let millis = age.as_millis() as u64;
+            response
+                .headers_mut()
+                .insert(COPY_AGE_HEADER, millis.into());
         }
         response
     }

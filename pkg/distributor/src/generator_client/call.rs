@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use h2::{Reason, RecvStream, SendStream};
 use http::header::InvalidHeaderValue;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
+use model::TenantId;
 use server::grpc::{CONTENT_TYPE, PREFIX_BYTES};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
@@ -45,10 +46,12 @@ struct RequestBody {
 }
 
 impl GeneratorClient {
-    /// Makes a call and returns the message of the response, if it arrives within `max_duration`.
+    /// Makes a call and returns the message of the response, if it arrives within `max_duration`. Calls with
+    /// pushes have a `tenant`.
     pub(super) async fn call(
         &self,
         uri: &Uri,
+        tenant: Option<&TenantId>,
         headers: &MakeHeaders<'_>,
         message: GrpcMessage,
         max_duration: Duration,
@@ -59,7 +62,14 @@ impl GeneratorClient {
             loop {
                 let is_first_try = used.is_none();
                 let connection = used.insert(self.connect().await?);
-                let sent = self.send(connection, uri, headers, message.clone(), send_state);
+                let sent = self.send(
+                    connection,
+                    uri,
+                    tenant,
+                    headers,
+                    message.clone(),
+                    send_state,
+                );
                 match sent.await {
                     // A second try helps if the connection has just reached its maximum age, or
                     // the generator had too many streams.
@@ -89,6 +99,7 @@ impl GeneratorClient {
         &self,
         connection: &OpenConnection,
         uri: &Uri,
+        tenant: Option<&TenantId>,
         headers: &MakeHeaders<'_>,
         message: GrpcMessage,
         send_state: &SendState,
@@ -125,6 +136,9 @@ impl GeneratorClient {
         body.stream.send_data(message, true).map_err(not_sent)?;
         let response = response.await?;
         connection.record_response();
+        if let Some(tenant) = tenant {
+            self.metrics.record_copy(tenant, response.headers());
+        }
         let result = read_response(response, self.max_response_bytes).await;
         body.has_response = true;
         result

@@ -120,6 +120,7 @@ struct Activity {
 pub(super) struct Connection {
     target: Target,
     state: Mutex<State>,
+    refused_since: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -199,6 +200,7 @@ impl Connection {
         Self {
             target,
             state: Mutex::new(State::Closed),
+            refused_since: Mutex::default(),
         }
     }
 
@@ -262,6 +264,11 @@ impl Connection {
         }
     }
 
+    /// Returns since when the generator's host has refused all attempts to connect.
+    pub(super) fn refused_since(&self) -> Option<Instant> {
+        *self.refused_since.lock()
+    }
+
     /// Makes later calls use a new connection, if this one has had no response since `start`.
     ///
     /// A call that timed out does not mean that the connection is broken: the generator may make
@@ -279,6 +286,11 @@ impl Connection {
     }
 
     fn state_after(&self, result: &Result<OpenConnection, Arc<ConnectError>>) -> State {
+        let error = result.as_ref().err().map(Arc::as_ref);
+        let was_refused = matches!(error, Some(ConnectError::Tcp(error)) if error.kind() == io::ErrorKind::ConnectionRefused);
+        let mut since = self.refused_since.lock();
+        *since = was_refused.then(|| since.unwrap_or_else(Instant::now));
+        drop(since);
         match result {
             Ok(connection) => State::Open(connection.clone()),
             Err(error) if matches!(**error, ConnectError::TimedOut) => {

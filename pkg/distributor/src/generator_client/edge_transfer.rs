@@ -47,7 +47,7 @@ impl GeneratorClients {
         let (timeout, send_state) = (self.remote_timeout(), SendState::default());
         let headers = || Ok(HeaderMap::new());
         let response = client
-            .call(&uri, &headers, message, timeout, &send_state)
+            .call(&uri, None, &headers, message, timeout, &send_state)
             .await;
         let outcomes = call_outcome::from_batch_response(response, edges.tenants.len());
         outcomes.into_iter().map(applied_spans).collect()

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::HeaderMap;
+use model::TenantId;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use ring::Member;
+use server::nodes::COPY_AGE_HEADER;
 use telemetry::{LogThrottle, MetricsRegistry, gauge_value};
 
 use super::uncollected_spans::UncollectedSpans;
@@ -103,19 +106,40 @@ impl GeneratorMetrics {
 
     /// Records spans that an incarnation of the generator has applied, and the time until a crash
     /// no longer loses them.
-    pub(crate) fn record_applied(&self, incarnation: u64, spans: u64, until_safe: Duration) {
+    pub(crate) fn record_applied(
+        &self,
+        incarnation: u64,
+        tenant: &TenantId,
+        spans: u64,
+        until_safe: Duration,
+    ) {
         self.count_lost(
             self.uncollected
-                .record_applied(incarnation, spans, until_safe),
+                .record_applied(incarnation, tenant, spans, until_safe),
         );
     }
 
     /// Records spans that a helper will send to an incarnation of the generator.
-    pub(crate) fn record_forwarded(&self, incarnation: u64, spans: u64, until_safe: Duration) {
+    pub(crate) fn record_forwarded(
+        &self,
+        incarnation: u64,
+        tenant: &TenantId,
+        spans: u64,
+        until_safe: Duration,
+    ) {
         self.count_lost(
             self.uncollected
-                .record_forwarded(incarnation, spans, until_safe),
+                .record_forwarded(incarnation, tenant, spans, until_safe),
         );
+    }
+
+    /// Records the copy of a tenant's state that the headers of a response report, if any.
+    pub(super) fn record_copy(&self, tenant: &TenantId, headers: &HeaderMap) {
+        let age = headers.get(COPY_AGE_HEADER);
+        if let Some(millis) = age.and_then(|age| age.to_str().ok()?.parse().ok()) {
+            self.uncollected
+                .record_copy(tenant, Duration::from_millis(millis));
+        }
     }
 
     /// Records the generator's state in the ring.

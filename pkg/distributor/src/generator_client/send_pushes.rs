@@ -83,7 +83,14 @@ impl GeneratorClient {
     ) -> CallOutcome {
         let (uri, headers) = (&self.push_uri, || headers(metadata));
         let message = GrpcMessage::new([request].into_iter());
-        let call = self.call(uri, &headers, message, metadata.expires_in, send_state);
+        let call = self.call(
+            uri,
+            Some(&metadata.tenant),
+            &headers,
+            message,
+            metadata.expires_in,
+            send_state,
+        );
         call_outcome::from_push_message(call.await?)
     }
 
@@ -160,7 +167,14 @@ impl GeneratorClient {
         if batch.len() > 1 {
             let (uri, headers) = (&self.batch_uri, || headers(metadata));
             let (message, send_state) = (batch_message(batch), SendState::default());
-            let call = self.call(uri, &headers, message, metadata.expires_in, &send_state);
+            let call = self.call(
+                uri,
+                Some(&metadata.tenant),
+                &headers,
+                message,
+                metadata.expires_in,
+                &send_state,
+            );
             match call.await {
                 // A generator with a lower limit for messages may accept the pushes one by one.
                 Err(failure) if failure.kind == FailureKind::Rejected => {}

@@ -2,19 +2,19 @@
 //!
 //! A generator counts spans in memory and turns them into samples once per collection interval. If
 //! it crashes, the spans since the last collection of each tenant are lost. Distributors know these times.
+//! Responses tell them when a collection is complete. One that takes more than a second makes the estimate too low.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use model::TenantId;
 use parking_lot::Mutex;
 use ring::{Member, MemberState};
+use server::nodes::MAX_COPY_AGE;
 use tokio::time::Instant;
 
 /// The longest time until the ring detects a crashed generator.
-const FAILURE_DETECTION_TIME: Duration = Duration::from_secs(10);
-
-/// The time allowed for a collection. A slower one makes the estimate too low.
-const COLLECTION_TIME: Duration = Duration::from_secs(1);
+pub(super) const FAILURE_DETECTION_TIME: Duration = Duration::from_secs(10);
 
 /// The resolution of the times at which spans are collected, in milliseconds.
 const TICK_MS: u128 = 100;
@@ -32,8 +32,8 @@ struct Incarnation {
     number: u64,
     /// Whether it shuts down gracefully, which collects all spans.
     is_leaving: bool,
-    /// The number of spans by the tick at which they will be collected.
-    spans: BTreeMap<u64, u64>,
+    /// The number of spans by the tick at which they will be collected, and by tenant.
+    spans: BTreeMap<(u64, TenantId), u64>,
 }
 
 impl UncollectedSpans {
@@ -49,10 +49,11 @@ impl UncollectedSpans {
     pub(super) fn record_applied(
         &self,
         incarnation: u64,
+        tenant: &TenantId,
         spans: u64,
         until_collected: Duration,
     ) -> u64 {
-        let lost = self.record_forwarded(incarnation, spans, until_collected);
+        let lost = self.record_forwarded(incarnation, tenant, spans, until_collected);
         let mut current = self.current.lock();
         if current.number == incarnation {
             // The generator is alive, so it has collected what was due.
@@ -65,6 +66,7 @@ impl UncollectedSpans {
     pub(super) fn record_forwarded(
         &self,
         incarnation: u64,
+        tenant: &TenantId,
         spans: u64,
         until_collected: Duration,
     ) -> u64 {
@@ -75,10 +77,19 @@ impl UncollectedSpans {
             current.remove_due_before(now.saturating_sub(FAILURE_DETECTION_TIME));
             *current
                 .spans
-                .entry(tick(now + until_collected + COLLECTION_TIME))
+                .entry((tick(now + until_collected + MAX_COPY_AGE), tenant.clone()))
                 .or_default() += spans;
         }
         lost
+    }
+
+    /// Removes the spans of a tenant that are in a copy of this age.
+    pub(super) fn record_copy(&self, tenant: &TenantId, age: Duration) {
+        let now = self.created_at.elapsed();
+        let mut current = self.current.lock();
+        for due in tick(now)..=tick((now + MAX_COPY_AGE).saturating_sub(age)) {
+            current.spans.remove(&(due, tenant.clone()));
+        }
     }
 
     /// Records the generator's state in the ring. Returns how many spans it may have lost.
@@ -122,7 +133,7 @@ impl Incarnation {
 
     fn remove_due_before(&mut self, now: Duration) {
         while let Some(due) = self.spans.first_entry()
-            && *due.key() < tick(now)
+            && due.key().0 < tick(now)
         {
             due.remove();
         }
@@ -141,6 +152,10 @@ mod tests {
     use super::*;
 
     const INTERVAL: Duration = Duration::from_secs(15);
+
+    fn tenant(id: &str) -> TenantId {
+        TenantId::parse(id).unwrap()
+    }
 
     fn member(incarnation: u64, state: MemberState, is_alive: bool) -> Member {
         Member {
@@ -162,11 +177,14 @@ mod tests {
     async fn spans_since_the_last_collection_are_lost_once() {
         let uncollected = UncollectedSpans::new();
         let dead = member(1, MemberState::Active, false);
-        assert_eq!(uncollected.record_applied(1, 5, INTERVAL), 0);
+        assert_eq!(uncollected.record_applied(1, &tenant("a"), 5, INTERVAL), 0);
         advance(INTERVAL + Duration::from_secs(2)).await;
-        assert_eq!(uncollected.record_applied(1, 7, INTERVAL), 0);
+        assert_eq!(uncollected.record_applied(1, &tenant("a"), 7, INTERVAL), 0);
         advance(Duration::from_secs(2)).await;
-        assert_eq!(uncollected.record_applied(1, 70, 4 * INTERVAL), 0);
+        assert_eq!(
+            uncollected.record_applied(1, &tenant("a"), 70, 4 * INTERVAL),
+            0
+        );
         assert_eq!(
             uncollected.observe_member(Some(&member(1, MemberState::Active, true))),
             0
@@ -174,30 +192,47 @@ mod tests {
         assert_eq!(uncollected.observe_member(Some(&dead)), 77);
         assert_eq!(uncollected.observe_member(Some(&dead)), 0);
         // It was out of reach, and continues.
-        assert_eq!(uncollected.record_applied(1, 3, INTERVAL), 0);
+        assert_eq!(uncollected.record_applied(1, &tenant("a"), 3, INTERVAL), 0);
         advance(INTERVAL + FAILURE_DETECTION_TIME + Duration::from_secs(2)).await;
         assert_eq!(uncollected.observe_member(Some(&dead)), 0);
     }
 
     #[tokio::test(start_paused = true)]
+    async fn copy_covers_only_the_spans_of_its_tenant_that_were_due() {
+        let uncollected = UncollectedSpans::new();
+        for id in ["copied", "copied-too-early", "not-copied"] {
+            uncollected.record_applied(1, &tenant(id), 100, INTERVAL);
+        }
+        advance(INTERVAL + Duration::from_millis(300)).await;
+        uncollected.record_applied(1, &tenant("copied"), 7, INTERVAL);
+        uncollected.record_copy(&tenant("copied"), Duration::from_millis(250));
+        uncollected.record_copy(&tenant("copied-too-early"), Duration::from_millis(500));
+        let dead = member(1, MemberState::Active, false);
+        assert_eq!(uncollected.observe_member(Some(&dead)), 207);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn new_incarnation_means_a_crash_unless_the_earlier_one_has_left() {
         let uncollected = UncollectedSpans::new();
-        uncollected.record_applied(1, 5, INTERVAL);
-        assert_eq!(uncollected.record_applied(2, 6, INTERVAL), 5);
+        uncollected.record_applied(1, &tenant("a"), 5, INTERVAL);
+        assert_eq!(uncollected.record_applied(2, &tenant("a"), 6, INTERVAL), 5);
         let third = member(3, MemberState::Joining, true);
         assert_eq!(uncollected.observe_member(Some(&third)), 6);
-        uncollected.record_applied(3, 7, INTERVAL);
+        uncollected.record_applied(3, &tenant("a"), 7, INTERVAL);
         assert_eq!(
             uncollected.observe_member(Some(&member(3, MemberState::Leaving, true))),
             0
         );
         // A response to an earlier push.
-        uncollected.record_applied(3, 8, INTERVAL);
+        uncollected.record_applied(3, &tenant("a"), 8, INTERVAL);
         assert_eq!(uncollected.observe_member(None), 0);
-        uncollected.record_applied(3, 9, INTERVAL);
-        assert_eq!(uncollected.record_applied(4, 10, INTERVAL), 0);
+        uncollected.record_applied(3, &tenant("a"), 9, INTERVAL);
+        assert_eq!(uncollected.record_applied(4, &tenant("a"), 10, INTERVAL), 0);
         // A late response.
-        assert_eq!(uncollected.record_applied(3, 11, INTERVAL), 0);
-        assert_eq!(uncollected.record_applied(5, 12, INTERVAL), 10);
+        assert_eq!(uncollected.record_applied(3, &tenant("a"), 11, INTERVAL), 0);
+        assert_eq!(
+            uncollected.record_applied(5, &tenant("a"), 12, INTERVAL),
+            10
+        );
     }
 }

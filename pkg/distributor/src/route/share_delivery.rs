@@ -185,15 +185,23 @@ impl<'a> ShareDelivery<'a> {
         };
         let at_owner = match &self.other_home {
             Some(home) => {
-                let at_home = until_collection(HELPER_INTERVAL);
-                let metrics = &dependencies.clients.client(home).metrics;
-                metrics.record_forwarded(home.incarnation, self.spans, at_home);
+                let client = dependencies.clients.client(home);
+                // The ring may not know yet that the home has crashed. The helper keeps the spans for the next one.
+                if !client.has_just_crashed() {
+                    let at_home = until_collection(HELPER_INTERVAL);
+                    client.metrics.record_forwarded(
+                        home.incarnation,
+                        &push.tenant,
+                        self.spans,
+                        at_home,
+                    );
+                }
                 HELPER_INTERVAL
             }
             None => until_collection(Duration::ZERO),
         };
         let metrics = &dependencies.clients.client(&self.owner).metrics;
-        metrics.record_applied(self.owner.incarnation, self.spans, at_owner);
+        metrics.record_applied(self.owner.incarnation, &push.tenant, self.spans, at_owner);
     }
 
     /// Sends the share once.

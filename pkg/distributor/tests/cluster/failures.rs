@@ -24,6 +24,29 @@ async fn spans_of_an_unreachable_generator_go_to_the_next_owner() {
 }
 
 #[tokio::test]
+async fn spans_that_a_helper_gets_after_the_crash_of_the_home_are_not_possibly_lost() {
+    let options = Options {
+        ring_size: 1,
+        ..Options::default()
+    };
+    let cluster = Cluster::with(2, options);
+    cluster.push(&request(0..10)).await.unwrap();
+    let home = cluster.counted().iter().position(|it| *it == 30).unwrap();
+    cluster.nodes[home].disconnect().await;
+    // The open connection may take pushes for another moment.
+    for trace in (10..10_000).take_while(|_| cluster.counted()[1 - home] < 30) {
+        cluster.push(&request(trace..trace + 1)).await.unwrap();
+    }
+    assert_eq!(cluster.counted()[1 - home], 30);
+    let mut members = cluster.members();
+    members[home].is_alive = false;
+    cluster.ring.update(members);
+    let lost = || cluster.metric("generator_spans_possibly_lost_total");
+    until(|| lost() > 0).await;
+    assert_eq!(lost(), cluster.counted()[home]);
+}
+
+#[tokio::test]
 async fn leaving_generator_rejects_spans_before_gossip_tells_the_distributor() {
     let cluster = Cluster::new(3);
     let leaving = Member {

@@ -227,6 +227,11 @@ impl Step<'_> {
         let Some(copying) = home.copying.take() else {
             return;
         };
+        // Distributors could mistake the copy for a scrape for that of a collection just after it.
+        if confirmed_by.is_some() && !copying.samples.is_empty() {
+            let age = self.now.saturating_duration_since(copying.started);
+            copying.instance.role().note_confirmed_copy(age);
+        }
         for samples in &copying.samples {
             self.state
                 .outlet

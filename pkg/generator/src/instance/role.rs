@@ -35,6 +35,8 @@ pub(super) struct RoleCounters {
     taken_label_sets: AtomicU64,
     /// The time at which it became the home, in milliseconds since the Unix epoch.
     home_since_ms: AtomicI64,
+    /// The time of the last copy that another generator has confirmed, in milliseconds since the Unix epoch.
+    copied_ms: AtomicI64,
     /// The time that pushes took, in nanoseconds.
     busy_nanos: AtomicU64,
 }
@@ -257,6 +259,18 @@ impl Role<'_> {
     /// Returns the number of these spans, and counts from 0 again.
     pub(crate) fn take_uncopied_spans(self) -> u64 {
         self.0.role.uncopied_spans.swap(0, Ordering::Relaxed)
+    }
+
+    /// Records that another generator has confirmed a copy of this age.
+    pub(crate) fn note_confirmed_copy(self, age: Duration) {
+        let copied_ms = self.0.clock.unix_millis() - age.as_millis() as i64;
+        self.0.role.copied_ms.store(copied_ms, Ordering::Relaxed);
+    }
+
+    /// Returns the age of the last confirmed copy; `None` if the clock was set back since.
+    pub(crate) fn copy_age(self) -> Option<Duration> {
+        let age_ms = self.0.clock.unix_millis() - self.0.role.copied_ms.load(Ordering::Relaxed);
+        u64::try_from(age_ms).ok().map(Duration::from_millis)
     }
 
     /// Counts the time that a push took.
