@@ -272,7 +272,7 @@ impl GeneratorClients {
 impl GeneratorClient {
     /// Returns whether the generator has just begun to refuse connections, as it does after a crash. If that
     /// lasts and the ring keeps the generator, the cause is a firewall.
-    pub(crate) fn has_just_crashed(&self) -> bool {
+    pub(crate) fn has_just_begun_to_refuse(&self) -> bool {
         let since = self.connection.refused_since();
         since.is_some_and(|since| since.elapsed() < FAILURE_DETECTION_TIME)
     }

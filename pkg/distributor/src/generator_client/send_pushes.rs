@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use http::HeaderMap;
 use http::header::InvalidHeaderValue;
+use http::{HeaderMap, Uri};
 use hyper::rt::Executor as _;
 use hyper_util::rt::TokioExecutor;
 use model::TenantId;
@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::grpc_message::GrpcMessage;
 use super::push_batcher::{self, Admission, WaitingPush};
-use super::{CallOutcome, FailureKind, GeneratorClient, SendState, call_outcome};
+use super::{CallFailure, CallOutcome, FailureKind, GeneratorClient, SendState, call_outcome};
 
 /// How long a push waits for the call in flight before another one is made for it.
 const MAX_BATCHING_DELAY: Duration = Duration::from_millis(100);
@@ -81,17 +81,22 @@ impl GeneratorClient {
         request: Bytes,
         send_state: &SendState,
     ) -> CallOutcome {
-        let (uri, headers) = (&self.push_uri, || headers(metadata));
         let message = GrpcMessage::new([request].into_iter());
-        let call = self.call(
-            uri,
-            Some(&metadata.tenant),
-            &headers,
-            message,
-            metadata.expires_in,
-            send_state,
-        );
+        let call = self.call_with_pushes(&self.push_uri, metadata, message, send_state);
         call_outcome::from_push_message(call.await?)
+    }
+
+    async fn call_with_pushes(
+        &self,
+        uri: &Uri,
+        metadata: &PushMetadata,
+        message: GrpcMessage,
+        send_state: &SendState,
+    ) -> Result<Bytes, CallFailure> {
+        let (tenant, headers) = (Some(&metadata.tenant), || headers(metadata));
+        let timeout = metadata.expires_in;
+        self.call(uri, tenant, &headers, message, timeout, send_state)
+            .await
     }
 
     async fn push_in_batch(
@@ -165,16 +170,8 @@ impl GeneratorClient {
     /// Sends a batch, and returns one outcome for each push.
     async fn push_batch(&self, metadata: &PushMetadata, batch: &[WaitingPush]) -> Vec<CallOutcome> {
         if batch.len() > 1 {
-            let (uri, headers) = (&self.batch_uri, || headers(metadata));
             let (message, send_state) = (batch_message(batch), SendState::default());
-            let call = self.call(
-                uri,
-                Some(&metadata.tenant),
-                &headers,
-                message,
-                metadata.expires_in,
-                &send_state,
-            );
+            let call = self.call_with_pushes(&self.batch_uri, metadata, message, &send_state);
             match call.await {
                 // A generator with a lower limit for messages may accept the pushes one by one.
                 Err(failure) if failure.kind == FailureKind::Rejected => {}

@@ -187,7 +187,7 @@ impl<'a> ShareDelivery<'a> {
             Some(home) => {
                 let client = dependencies.clients.client(home);
                 // The ring may not know yet that the home has crashed. The helper keeps the spans for the next one.
-                if !client.has_just_crashed() {
+                if !client.has_just_begun_to_refuse() {
                     let at_home = until_collection(HELPER_INTERVAL);
                     client.metrics.record_forwarded(
                         home.incarnation,

@@ -33,8 +33,6 @@ pub(super) struct MergedTenant {
     has_series: bool,
     /// The spans and bytes of each node.
     received: Vec<(TotalAndRate, TotalAndRate)>,
-    /// The longest period of their rates.
-    rate_over_seconds: f64,
 }
 
 impl MergedTenant {
@@ -49,7 +47,6 @@ impl MergedTenant {
         };
         other.nodes = Vec::from_iter((has_series || is_helper).then_some(share));
         self.received.push((other.spans, other.bytes));
-        self.rate_over_seconds = self.rate_over_seconds.max(other.rate_over_seconds);
         let Some(sum) = &mut self.status else {
             self.status = Some(other);
             self.has_series = has_series;
@@ -65,6 +62,7 @@ impl MergedTenant {
         self.has_series |= has_series;
         add_count_and_limit(&mut sum.series, other.series, add_limits);
         add_count_and_limit(&mut sum.label_sets, other.label_sets, add_limits);
+        sum.rate_over_seconds = sum.rate_over_seconds.max(other.rate_over_seconds);
         sum.values_per_label_limit = sum.values_per_label_limit.max(other.values_per_label_limit);
         sum.overflowed_spans += other.overflowed_spans;
         sum.waiting_spans += other.waiting_spans;
@@ -83,9 +81,8 @@ impl MergedTenant {
     pub(super) fn finish(self) -> TenantResponse {
         let mut status = self.status.expected().unwrap_or_default();
         let (spans, bytes): (Vec<_>, Vec<_>) = self.received.into_iter().unzip();
-        status.spans = sum_over(&spans, self.rate_over_seconds);
-        status.bytes = sum_over(&bytes, self.rate_over_seconds);
-        status.rate_over_seconds = self.rate_over_seconds;
+        status.spans = sum_over(&spans, status.rate_over_seconds);
+        status.bytes = sum_over(&bytes, status.rate_over_seconds);
         status.nodes.sort_by(|a, b| a.node.cmp(&b.node));
         status
     }
