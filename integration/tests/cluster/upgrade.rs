@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::ensure;
 use spanmill_integration::binaries::binary;
 use spanmill_integration::remote_write_sink::SinkResponse;
-use spanmill_integration::{Clients, Network, needs};
+use spanmill_integration::{Clients, ClusterConfig, Network, needs};
 
 use super::harness::{BETWEEN, Cluster};
 use super::removal::prepare_downscale;
@@ -16,15 +16,19 @@ struct Release {
     commit: &'static str,
     /// Whether a tenant has one set of series. Otherwise each generator writes its own, with its name.
     has_homes: bool,
+    /// The settings with which its first node gets ready before the others start.
+    first_start: &'static str,
 }
 
 const WITHOUT_HOMES: Release = Release {
     commit: "64d62cf7",
     has_homes: false,
+    first_start: "{}",
 };
 const WITH_HOMES: Release = Release {
     commit: "88b52431",
     has_homes: true,
+    first_start: "memberlist: {bootstrap: true}",
 };
 
 impl Release {
@@ -78,9 +82,8 @@ fn upgrade_node_by_node_and_back(release: Release) -> anyhow::Result<()> {
     let previous = release.program()?;
     Network::run(async |mut network| {
         let next = binary("spanmill")?;
-        let mut cluster =
-            Cluster::start_configured(&mut network, &previous, |it| Ok(it.with_automatic_size()))
-                .await?;
+        let configure = |it: ClusterConfig| it.with_automatic_size().with(release.first_start);
+        let mut cluster = Cluster::start_configured(&mut network, &previous, configure).await?;
         let distributors = cluster.addresses();
         let roll = async |clients: &Clients| {
             clients.more(BETWEEN).await?;
