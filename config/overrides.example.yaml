@@ -94,8 +94,7 @@ overrides:
           # Attributes of a client span that name a server without spans of its own; the first that
           # is present counts.
           peer_attributes: [peer.service, server.address]
-          # Connect consumers to producers by span links, and show the queue between them.
-          use_span_links: true
+          # Shows the queue between producers and consumers.
           enable_messaging_system_nodes: true
           # Adds traces_service_graph_request_messaging_system_seconds: the time in the queue.
           enable_messaging_system_latency_histogram: true

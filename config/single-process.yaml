@@ -5,8 +5,8 @@
 #     spanmillctl check-config my.yaml
 #     spanmill --config.file=my.yaml
 #
-# Keys, units and defaults are those of Grafana Tempo 2.10. The distributor, metrics_generator and
-# overrides blocks of a Tempo configuration work unchanged. docs/configure.md explains more.
+# Keys and units are those of Grafana Tempo 2.10. The distributor, metrics_generator and overrides
+# blocks of a Tempo configuration work unchanged. docs/configure.md explains more.
 
 server:
   # Web pages and HTTP API. /metrics/generated has the generated metrics.
@@ -82,18 +82,15 @@ overrides:
       processors: [span-metrics, service-graphs]
       # Most active series of a tenant; 0 means no limit.
       max_active_series: 0
-      processor:
-        # span_metrics:
-        #   # Attributes that become labels. Each multiplies the series by the number of its values.
-        #   dimensions: [http.request.method, http.response.status_code]
-        service_graphs:
-          # Count a call whenever the parent of a span is in another service, whatever the kinds of
-          # the two spans are. Tempo counts only client to server and producer to consumer.
-          pair_any_span_kind: true
-          # Connect consumers to producers by span links, too. Tempo does not.
-          use_span_links: true
-          # How long a span waits for the other side of its call; 10s by default.
-          # wait: 10s
+      # Tempo's defaults instead of spanmill's, to compare the two: docs/compatibility.md.
+      # compatibility: tempo
+      # processor:
+      #   span_metrics:
+      #     # Attributes that become labels. Each multiplies the series by the number of its values.
+      #     dimensions: [http.request.method, http.response.status_code]
+      #   service_graphs:
+      #     # How long a span waits for the other side of its call.
+      #     wait: 10s
   # Settings per tenant, read again when the file changes.
   # per_tenant_override_config: ./overrides.yaml
   # per_tenant_override_period: 10s

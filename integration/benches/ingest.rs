@@ -296,9 +296,17 @@ fn request(first_trace: usize) -> ExportTraceServiceRequest {
 }
 
 fn pushing(processors: &[Processor], histograms: HistogramMode) -> Pushing {
+    pushing_with(TenantConfig::tempo(), processors, histograms)
+}
+
+fn pushing_with(
+    defaults: TenantConfig,
+    processors: &[Processor],
+    histograms: HistogramMode,
+) -> Pushing {
     let mut config = TenantConfig {
         processors: Processors::from_iter(processors.iter().copied()),
-        ..TenantConfig::default()
+        ..defaults
     };
     config.registry.generate_native_histograms = histograms;
     let push = |first_trace| Push {
@@ -338,6 +346,11 @@ fn pushing(processors: &[Processor], histograms: HistogramMode) -> Pushing {
 #[bench::span_metrics(pushing(&[Processor::SpanMetrics], HistogramMode::Classic))]
 #[bench::with_native_histograms(pushing(&[Processor::SpanMetrics], HistogramMode::Native))]
 #[bench::with_service_graphs(pushing(
+    &[Processor::SpanMetrics, Processor::ServiceGraphs],
+    HistogramMode::Classic
+))]
+#[bench::with_accurate_service_graphs(pushing_with(
+    TenantConfig::default(),
     &[Processor::SpanMetrics, Processor::ServiceGraphs],
     HistogramMode::Classic
 ))]

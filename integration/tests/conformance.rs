@@ -283,8 +283,10 @@ async fn start(
         "multitenancy_enabled": true,
         "metrics_generator": first.metrics_generator,
         "overrides": {
-            // The built-in defaults, so that only the settings of the case apply.
-            "defaults": { "metrics_generator": { "processors": [], "collection_interval": "0s" } },
+            // Tempo's defaults, so that only the settings of the case apply.
+            "defaults": { "metrics_generator": {
+                "compatibility": "tempo", "processors": [], "collection_interval": "0s",
+            } },
             "per_tenant_override_config": overrides.path(),
         },
     });

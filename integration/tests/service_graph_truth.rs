@@ -31,6 +31,7 @@ async fn spanmill() -> anyhow::Result<Spanmill> {
     let config = format!(
         "
         metrics_generator:
+          compatibility: tempo
           metrics_ingestion_time_range_slack: 10m
           processor:
             service_graphs:

@@ -22,6 +22,8 @@ pub(crate) struct Setup<'a> {
     pub(crate) binary: &'a Path,
     /// The setting `metrics_generator.max_lanes`.
     pub(crate) lanes: Option<usize>,
+    /// The setting `metrics_generator.compatibility`.
+    pub(crate) compatibility: Option<&'a str>,
     /// The setting `processors`.
     pub(crate) processors: &'a [&'a str],
     /// The setting `generate_native_histograms`.
@@ -188,11 +190,15 @@ fn config(
             },
         } },
     });
-    if let Some(lanes) = setup.lanes
-        && let Some(generator) = config.get_mut("metrics_generator")
+    if let Some(generator) = config.get_mut("metrics_generator")
         && let Some(generator) = generator.as_object_mut()
     {
-        generator.insert("max_lanes".to_owned(), lanes.into());
+        if let Some(lanes) = setup.lanes {
+            generator.insert("max_lanes".to_owned(), lanes.into());
+        }
+        if let Some(rules) = setup.compatibility {
+            generator.insert("compatibility".to_owned(), rules.into());
+        }
     }
     config
 }

@@ -417,6 +417,7 @@ pub(crate) fn setup<'a>(
     Setup {
         binary: &args.spanmill,
         lanes,
+        compatibility: args.compatibility.as_deref(),
         processors: &SPAN_METRICS,
         histograms: "classic",
         collection_interval: args.collection_interval,

@@ -93,6 +93,11 @@ struct Args {
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = humantime::parse_duration)]
     steady: Duration,
 
+    /// Value of `metrics_generator.compatibility`, except in the benchmarks of clusters and tenants.
+    /// Default: the setting is left out, so that older programs can be measured
+    #[arg(long, value_name = "RULES", value_parser = ["accurate", "tempo"])]
+    compatibility: Option<String>,
+
     /// Collection interval
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = humantime::parse_duration)]
     collection_interval: Duration,

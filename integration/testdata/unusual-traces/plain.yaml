@@ -1,1 +1,1 @@
-overrides: {defaults: {metrics_generator: {processors: [service-graphs]}}}
+overrides: {defaults: {metrics_generator: {compatibility: tempo, processors: [service-graphs]}}}

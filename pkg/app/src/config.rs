@@ -6,7 +6,7 @@ use std::time::Duration;
 use block_storage::BlockStorageConfig;
 use distributor::{DistributorConfig, MetricsGeneratorClientConfig};
 use generator::GeneratorConfig;
-use overrides::OverridesConfig;
+use overrides::{Compatibility, OverridesConfig};
 use ring::config::MemberlistConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -35,10 +35,6 @@ const BUILT_IN: &str = include_str!("../../../config/single-process.yaml");
 
 /// Minimum of [`AppConfig::shutdown_deadline`]. Closing the listeners alone may take this long.
 const MIN_SHUTDOWN_DEADLINE: Duration = Duration::from_secs(1);
-
-/// Default of `metrics_ingestion_time_range_slack` with a required forwarder: longer than clients
-/// retry, which is 5 minutes for an OpenTelemetry Collector.
-const FORWARDER_SLACK: Duration = Duration::from_secs(600);
 
 /// Minimum of [`AppConfig::memory_limit`]. A process needs almost as much to start.
 const MIN_MEMORY_LIMIT: ByteSize = ByteSize::mib(64);
@@ -198,16 +194,16 @@ impl AppConfig {
             .map_or_else(host_name, str::to_owned)
     }
 
-    /// Raises the default of `metrics_ingestion_time_range_slack` if there is a required forwarder.
-    /// While its endpoint is down, requests are rejected, and clients send the spans again later.
-    fn raise_slack_for_forwarders(&mut self, root: &mut Node) {
+    /// Sets `metrics_ingestion_time_range_slack` to the accurate default if there is a required
+    /// forwarder, so that it also holds for `compatibility: tempo` and for query metrics. While the
+    /// forwarder's endpoint is down, requests are rejected, and clients send the spans again later.
+    fn raise_slack_for_forwarders(&self, root: &mut Node) {
         const BLOCK: &str = "metrics_generator";
         const SLACK: &str = "metrics_ingestion_time_range_slack";
 
         let mut forwarders = self.distributor.forwarders.iter();
         if root.get_path(&[BLOCK, SLACK]).is_none() && forwarders.any(|one| one.required) {
-            self.metrics_generator.metrics_ingestion_time_range_slack = FORWARDER_SLACK;
-            let text = format!("{}s", FORWARDER_SLACK.as_secs());
+            let text = format!("{}s", Compatibility::Accurate.slack().as_secs());
             let slack = Node::from_json(&text.into(), root.locate("distributor.forwarders"));
             root.insert_below(&[BLOCK], Entry::new(SLACK, slack));
         }

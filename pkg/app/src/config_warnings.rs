@@ -317,6 +317,8 @@ mod tests {
             required: true,
             ..ForwarderConfig::default()
         }];
+        assert!(!is_slack_too_short(&config));
+        config.metrics_generator.metrics_ingestion_time_range_slack = RESTART / 2;
         assert!(is_slack_too_short(&config));
         config.metrics_generator.metrics_ingestion_time_range_slack = RESTART;
         assert!(!is_slack_too_short(&config));

@@ -1,6 +1,6 @@
 //! Process-wide settings of the generator: the `metrics_generator` block.
 //!
-//! Names, layout and defaults are the same as in Tempo. The blocks `processor` and `registry`, and
+//! Names and layout are the same as in Tempo. The blocks `processor` and `registry`, and
 //! the settings for all tenants next to them, are defaults that overrides can change for each
 //! tenant. The effective values therefore come from [`overrides::Overrides`], and never from here.
 
@@ -9,7 +9,7 @@ mod traces_storage;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use overrides::{LimiterType, ProcessorDocument, RegistryDocument};
+use overrides::{Compatibility, LimiterType, ProcessorDocument, RegistryDocument};
 use remote_write::{EndpointConfig, Fsync, RemoteWriteConfig, SpoolConfig};
 use ring::config::RingConfig;
 use schemars::JsonSchema;
@@ -30,6 +30,10 @@ pub struct GeneratorConfig {
     /// The destinations of samples, and the spool that holds them until they are delivered.
     pub storage: StorageConfig,
 
+    /// Default for all tenants: the set of defaults for the slack and service graphs. `tempo` gives
+    /// the series of Tempo's metrics-generator. Default: accurate.
+    pub compatibility: Compatibility,
+
     /// Defaults of the processors for all tenants.
     pub processor: ProcessorDocument,
 
@@ -37,8 +41,8 @@ pub struct GeneratorConfig {
     pub registry: RegistryDocument,
 
     /// Default for all tenants: how far the end of a span may be from the current time. Spans
-    /// outside of this range are discarded. Default: 30s, or 10m if `distributor.forwarders` has a
-    /// required forwarder.
+    /// outside of this range are discarded. Default: 10m. With `compatibility: tempo` it is 30s,
+    /// unless `distributor.forwarders` has a required forwarder.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
     pub metrics_ingestion_time_range_slack: Duration,
@@ -174,9 +178,10 @@ impl Default for GeneratorConfig {
         Self {
             instance_id: String::new(),
             storage: StorageConfig::default(),
+            compatibility: Compatibility::default(),
             processor: ProcessorDocument::default(),
             registry: RegistryDocument::default(),
-            metrics_ingestion_time_range_slack: Duration::from_secs(30),
+            metrics_ingestion_time_range_slack: Compatibility::default().slack(),
             limiter_type: LimiterType::default(),
             max_lanes: 0,
             deduplicate_pushes: true,

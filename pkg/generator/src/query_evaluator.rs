@@ -1,8 +1,8 @@
 //! Runs the queries of query metrics, and adds their results to the counters.
 //!
-//! A span counts in the period in which it ended. A period is evaluated when no more of its spans are
-//! accepted: `ingestion_time_range_slack` after its end. So each span counts once, and counters never
-//! decrease. The time until which periods are evaluated is stored beside the spans, so that a restart leaves
+//! A span counts in the period in which it ended. A period is evaluated once, `query_metrics_delay` after
+//! its end. So no span counts twice, and counters never decrease. A span that arrives later is missed.
+//! The time until which periods are evaluated is stored beside the spans, so that a restart leaves
 //! no gap.
 
 use std::collections::HashSet;
@@ -100,7 +100,7 @@ impl<'a> QueryEvaluator<'a> {
         }
     }
 
-    /// Evaluates a tenant's queries, if a period is over for which no more spans are accepted.
+    /// Evaluates a tenant's queries, if a period and its delay are over.
     fn evaluate_tenant(
         &self,
         tenant: &TenantId,
@@ -112,8 +112,8 @@ impl<'a> QueryEvaluator<'a> {
         let config = &aggregator.config;
         let nanoseconds =
             |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-        let slack_ns = nanoseconds(config.ingestion_time_range_slack);
-        let until_ns = now_ns.saturating_sub(slack_ns.saturating_add(APPEND_TIME_NS));
+        let delay_ns = nanoseconds(config.query_metrics_delay);
+        let until_ns = now_ns.saturating_sub(delay_ns.saturating_add(APPEND_TIME_NS));
         let interval_ns = nanoseconds(config.registry.collection_interval);
         let Some(from_ns) = spans.evaluated_until_ns() else {
             // The first period begins now: older spans may be from a time without query metrics.

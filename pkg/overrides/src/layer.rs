@@ -15,7 +15,7 @@ use crate::tenant_config::remote_write::Author;
 use crate::validate_tenant::validate_tenant;
 
 /// Keys for which 0 or empty text means "not set in this layer", as in Tempo.
-const EMPTY_INHERITS: [&str; 16] = [
+const EMPTY_INHERITS: [&str; 17] = [
     "ingestion.rate_strategy",
     "ingestion.max_attribute_bytes",
     "metrics_generator.collection_interval",
@@ -30,6 +30,7 @@ const EMPTY_INHERITS: [&str; 16] = [
     "metrics_generator.processor.local_blocks.max_block_bytes",
     "metrics_generator.processor.local_blocks.max_size",
     "metrics_generator.processor.local_blocks.storage_retention",
+    "metrics_generator.processor.query_metrics_delay",
     "metrics_generator.processor.service_graphs.span_multiplier_key",
     "metrics_generator.processor.span_metrics.span_multiplier_key",
 ];
@@ -59,9 +60,6 @@ pub(crate) struct Layer {
 
 /// Path of a tenant's processors.
 const PROCESSORS: &[&str] = &["metrics_generator", "processors"];
-
-/// Path of a tenant's settings of span metrics.
-const SPAN_METRICS: &[&str] = &["metrics_generator", "processor", "span_metrics"];
 
 /// Path of a tenant's remote-write destinations.
 const REMOTE_WRITE: &[&str] = &["metrics_generator", "remote_write"];
@@ -120,6 +118,7 @@ impl Layer {
     pub(crate) fn from_process(block: &Node) -> Result<Self, Problems> {
         let mut generator = Node::empty(block.place().clone());
         for (from, to) in [
+            ("compatibility", "compatibility"),
             ("processor", "processor"),
             ("registry", "registry"),
             ("limiter_type", "limiter_type"),
@@ -240,15 +239,15 @@ pub(crate) fn document<'a>(
     Ok(complete(document, &merged, &author))
 }
 
-/// Sets the author of a document's destinations, and gives the keys of span metrics that `node` does
-/// not set the values of its preset.
+/// Sets the author of a document's destinations, and gives the keys that `node` does not set the
+/// values of their presets.
 fn complete(mut document: OverridesDocument, node: &Node, author: &Author) -> OverridesDocument {
     for endpoint in &mut document.metrics_generator.remote_write {
         endpoint.author = author.clone();
     }
-    if let Some(block) = node.get_path(SPAN_METRICS) {
-        let span_metrics = &mut document.metrics_generator.processor.span_metrics;
-        span_metrics.apply_preset(|key| block.get(key).is_some_and(|value| !value.is_null()));
+    if let Some(block) = node.get("metrics_generator") {
+        let is_set = |path: &[&str]| block.get_path(path).is_some_and(|value| !value.is_null());
+        document.metrics_generator.apply_presets(is_set);
     }
     document
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use settings::{Node, Problems};
 
 use crate::layer::{self, Layer};
-use crate::overrides_document::to_public_json;
+use crate::overrides_document::{OverridesDocument, preset_key, to_public_json};
 
 /// The name of a layer. Later variants take precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -48,7 +48,7 @@ pub struct ExplainedSetting {
     pub path: String,
     /// The value, without secrets.
     pub value: Value,
-    /// The layer that sets the value.
+    /// The layer that sets the value, or the key that it follows, such as `compatibility`.
     pub layer: LayerName,
     /// File, line and column of the key. For a default that a layer restores with null, the
     /// location of the null. `None` for the API.
@@ -105,9 +105,14 @@ impl LayerStack {
     /// Returns each setting of a tenant with its layer, in the order of the layout.
     pub(crate) fn explain(&self, tenant: &TenantId) -> Result<Vec<ExplainedSetting>, Problems> {
         let document = self.document(Some(tenant))?;
+        let built_in = to_public_json(&OverridesDocument::default())?;
         let mut found = Vec::new();
         visit_leaves(&document, &mut Vec::new(), &mut |keys, value| {
-            let (layer, place) = self.deciding_layer(tenant, keys);
+            let (mut layer, mut place) = self.deciding_layer(tenant, keys);
+            let default = keys.iter().try_fold(&built_in, |block, key| block.get(key));
+            if layer == LayerName::BuiltIn && default != Some(value) {
+                (layer, place) = self.deciding_layer(tenant, preset_key(keys));
+            }
             found.push(ExplainedSetting {
                 path: keys.join("."),
                 value: value.clone(),

@@ -34,6 +34,7 @@ pub use metrics::OverridesMetrics;
 pub use overrides_document::{ProcessorDocument, RegistryDocument};
 pub use runtime_file::RuntimeFileDocument;
 pub use tenant_config::TenantConfig;
+pub use tenant_config::compatibility::Compatibility;
 pub use tenant_config::cost_attribution::CostAttributionConfig;
 pub use tenant_config::host_info::HostInfoConfig;
 pub use tenant_config::ingestion::{IngestionConfig, RateStrategy};

@@ -1,5 +1,5 @@
 //! The overrides format that users write: Tempo's nested layout, and its conversion to a
-//! [`TenantConfig`]. The `Default` values of its types are the built-in defaults, those of Tempo.
+//! [`TenantConfig`]. The `Default` values of its types are the built-in defaults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use settings::{Problem, Problems};
 
 use crate::ignored_tempo_keys;
 use crate::tenant_config::TenantConfig;
+use crate::tenant_config::compatibility::Compatibility;
 use crate::tenant_config::cost_attribution::CostAttributionConfig;
 use crate::tenant_config::host_info::HostInfoConfig;
 use crate::tenant_config::ingestion::IngestionConfig;
@@ -26,6 +27,13 @@ use crate::tenant_config::span_metrics::SpanMetricsConfig;
 
 /// The default of `collection_interval`, which can be set in two places.
 const COLLECTION_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The default of `query_metrics_delay` if the slack is not set. The default slack would delay alerts
+/// by ten minutes.
+const QUERY_METRICS_DELAY: Duration = Duration::from_secs(30);
+
+/// The key of the slack, in the `metrics_generator` block.
+const SLACK: &str = "ingestion_time_range_slack";
 
 /// Settings of one tenant, or of all tenants in `overrides.defaults`. The flat keys of Tempo before
 /// 2.3, such as `metrics_generator_max_active_series`, are accepted too. Blocks are merged key by
@@ -61,6 +69,9 @@ pub(crate) struct OverridesDocument {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct GeneratorDocument {
+    /// Set of defaults for `ingestion_time_range_slack` and service graphs. `tempo` gives the series
+    /// of Tempo's metrics-generator. A key that any layer sets takes precedence. Default: accurate.
+    pub(crate) compatibility: Compatibility,
     /// Processors that generate metrics from the tenant's spans. An empty list generates none.
     /// Default: none.
     #[schemars(with = "Vec<Processor>")]
@@ -75,7 +86,7 @@ pub(crate) struct GeneratorDocument {
     #[schemars(with = "settings::duration::Text")]
     pub(crate) collection_interval: Duration,
     /// Maximum difference between the end of a span and the current time, in either direction.
-    /// Spans outside it are discarded. 0s inherits. Default: 30s.
+    /// Spans outside it are discarded. 0s inherits. Default: 10m; 30s with `compatibility: tempo`.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
     pub(crate) ingestion_time_range_slack: Duration,
@@ -133,7 +144,7 @@ pub(crate) struct GeneratorDocument {
 }
 
 /// Settings of each processor.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(rename = "ProcessorBlock")]
 pub struct ProcessorDocument {
@@ -148,6 +159,11 @@ pub struct ProcessorDocument {
     /// Counters that are calculated by TraceQL queries. They need the processor `local-blocks`. Default:
     /// none.
     pub queries: Vec<QueryMetricConfig>,
+    /// Time after the end of a span at which `queries` count it. They miss spans that arrive later.
+    /// 0s inherits. Default: `ingestion_time_range_slack` if that is set, otherwise 30s.
+    #[serde(with = "settings::duration")]
+    #[schemars(with = "settings::duration::Text")]
+    pub query_metrics_delay: Duration,
 }
 
 /// Settings of a tenant's series.
@@ -178,14 +194,47 @@ pub struct RegistryDocument {
     pub instance_label_name: String,
 }
 
+impl GeneratorDocument {
+    /// Fills in the keys that are not set and whose default depends on another key. `is_set` gets a
+    /// path below `metrics_generator`.
+    pub(crate) fn apply_presets(&mut self, is_set: impl Fn(&[&str]) -> bool) {
+        let processor = &mut self.processor;
+        let span_metrics = &mut processor.span_metrics;
+        span_metrics.apply_preset(|key| is_set(&["processor", "span_metrics", key]));
+        if self.compatibility == Compatibility::Tempo {
+            let graphs = &mut processor.service_graphs;
+            graphs.apply_tempo_defaults(|key| is_set(&["processor", "service_graphs", key]));
+        }
+        if !is_set(&[SLACK]) {
+            self.ingestion_time_range_slack = self.compatibility.slack();
+        } else if !is_set(&["processor", "query_metrics_delay"]) {
+            processor.query_metrics_delay = self.ingestion_time_range_slack;
+        }
+    }
+}
+
+impl Default for ProcessorDocument {
+    fn default() -> Self {
+        Self {
+            span_metrics: SpanMetricsConfig::default(),
+            service_graphs: ServiceGraphsConfig::default(),
+            host_info: HostInfoConfig::default(),
+            local_blocks: LocalBlocksConfig::default(),
+            queries: Vec::new(),
+            query_metrics_delay: QUERY_METRICS_DELAY,
+        }
+    }
+}
+
 impl Default for GeneratorDocument {
     fn default() -> Self {
         Self {
+            compatibility: Compatibility::default(),
             processors: Processors::default(),
             processor: ProcessorDocument::default(),
             registry: RegistryDocument::default(),
             collection_interval: COLLECTION_INTERVAL,
-            ingestion_time_range_slack: Duration::from_secs(30),
+            ingestion_time_range_slack: Compatibility::default().slack(),
             max_active_series: 0,
             max_active_entities: 0,
             limiter_type: LimiterType::Series,
@@ -226,6 +275,7 @@ impl From<OverridesDocument> for TenantConfig {
         let generator = document.metrics_generator;
         let registry = generator.registry;
         Self {
+            compatibility: generator.compatibility,
             processors: generator.processors,
             registry: RegistryConfig {
                 collection_interval: generator.collection_interval,
@@ -256,12 +306,25 @@ impl From<OverridesDocument> for TenantConfig {
             host_info: generator.processor.host_info,
             local_blocks: generator.processor.local_blocks,
             queries: generator.processor.queries.into(),
+            query_metrics_delay: generator.processor.query_metrics_delay,
             ingestion: document.ingestion,
             cost_attribution: document.cost_attribution,
             forwarders: document.forwarders,
             ring_size: generator.ring_size,
             home_generator: generator.home_generator,
         }
+    }
+}
+
+/// Returns the path of the key that [`GeneratorDocument::apply_presets`] derives a key's default from.
+pub(crate) fn preset_key(keys: &[&str]) -> &'static [&'static str] {
+    const GENERATOR: &str = "metrics_generator";
+    match keys {
+        [_, "processor", "span_metrics", ..] => {
+            &[GENERATOR, "processor", "span_metrics", "metric_names"]
+        }
+        [_, "processor", "query_metrics_delay"] => &[GENERATOR, SLACK],
+        _ => &[GENERATOR, "compatibility"],
     }
 }
 

@@ -1,5 +1,6 @@
 //! The settings of one tenant, as the other crates use them.
 
+pub mod compatibility;
 pub mod cost_attribution;
 pub mod host_info;
 pub mod ingestion;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use self::compatibility::Compatibility;
 use self::cost_attribution::CostAttributionConfig;
 use self::host_info::HostInfoConfig;
 use self::ingestion::IngestionConfig;
@@ -29,15 +31,17 @@ use self::service_graphs::ServiceGraphsConfig;
 use self::span_metrics::SpanMetricsConfig;
 use crate::overrides_document::OverridesDocument;
 
-/// All settings that can differ per tenant. The defaults are those of Tempo.
+/// All settings that can differ per tenant.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct TenantConfig {
+    /// The set of defaults that the other fields were resolved with. Default: accurate.
+    pub compatibility: Compatibility,
     /// Processors that generate metrics from the tenant's spans. Default: none.
     pub processors: Processors,
     /// Settings of the tenant's series and how they are collected.
     pub registry: RegistryConfig,
     /// Maximum difference between the end of a span and the current time, in either direction.
-    /// Default: 30s.
+    /// Default: 10m.
     #[serde(with = "settings::duration")]
     pub ingestion_time_range_slack: Duration,
     /// Remote-write destinations. A list replaces the list of the weaker layer. Tenants with the
@@ -58,6 +62,9 @@ pub struct TenantConfig {
     /// Counters that are calculated by TraceQL queries over recent spans. Default: none.
     #[serde(serialize_with = "remote_write::as_list")]
     pub queries: Arc<[QueryMetricConfig]>,
+    /// Time after the end of a span at which query metrics count it. Default: 30s.
+    #[serde(with = "settings::duration")]
+    pub query_metrics_delay: Duration,
     /// Limits on the data that the tenant sends.
     pub ingestion: IngestionConfig,
     /// How the tenant's bytes and spans are broken down for billing.
@@ -70,6 +77,16 @@ pub struct TenantConfig {
     /// Id of the generator that writes the tenant's series whenever it is active. Default: the
     /// cluster chooses one.
     pub home_generator: String,
+}
+
+impl TenantConfig {
+    /// Returns the defaults with `compatibility: tempo`.
+    pub fn tempo() -> Self {
+        let mut document = OverridesDocument::default();
+        document.metrics_generator.compatibility = Compatibility::Tempo;
+        document.metrics_generator.apply_presets(|_| false);
+        document.into()
+    }
 }
 
 impl Default for TenantConfig {

@@ -124,7 +124,7 @@ impl Draft {
         // Continues with the rest of the document, so that all problems are reported at once.
         let (config, found) = settings::decode_partly::<AppConfig>(&root, "");
         problems.add_further(found);
-        let mut config = config.unwrap_or_default();
+        let config = config.unwrap_or_default();
         config.raise_slack_for_forwarders(&mut root);
         problems.add_further(located(&root, config.validate()));
         let overrides = config.overrides_sources(&root, is_expanded);

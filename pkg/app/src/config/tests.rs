@@ -165,13 +165,10 @@ fn without_a_file_all_tenants_have_span_metrics_and_service_graphs_on_loopback()
         ["127.0.0.1:3200", "127.0.0.1:9095", "127.0.0.1:3201"]
     );
     let config = tenant(loaded.overrides);
-    let mut want = TenantConfig {
+    let want = TenantConfig {
         processors: Processors::from([Processor::SpanMetrics, Processor::ServiceGraphs]),
         ..TenantConfig::default()
     };
-    // Needs more calls than Tempo's defaults would find.
-    want.service_graphs.pair_any_span_kind = true;
-    want.service_graphs.use_span_links = true;
     assert_eq!(config, want);
 }
 
@@ -230,17 +227,21 @@ fn required_forwarder_raises_the_default_ingestion_slack() {
             "{{name: store, required: {required}, otlpgrpc: {{endpoints: ['store:4317']}}}}"
         );
         let text = format!("distributor: {{forwarders: [{forwarder}]}}\n{block}");
-        let loaded = load(&text);
-        let process = loaded.config.metrics_generator;
-        let tenant = tenant(loaded.overrides).ingestion_time_range_slack;
-        assert_eq!(tenant, process.metrics_ingestion_time_range_slack);
-        tenant.as_secs()
+        let tenant = tenant(load(&text).overrides);
+        [
+            tenant.ingestion_time_range_slack,
+            tenant.query_metrics_delay,
+        ]
+        .map(|time| time.as_secs())
     };
-    assert_eq!(slack(false, ""), 30);
-    assert_eq!(slack(true, ""), 600);
-    assert_eq!(slack(true, "metrics_generator:"), 600);
+    let tempo = "metrics_generator: {compatibility: tempo}";
+    assert_eq!(slack(false, tempo), [30, 30]);
+    assert_eq!(slack(true, tempo), [600, 600]);
+    assert_eq!(slack(false, ""), [600, 30]);
+    assert_eq!(slack(true, ""), [600, 600]);
+    assert_eq!(slack(true, "metrics_generator:"), [600, 600]);
     let set = "metrics_generator: {metrics_ingestion_time_range_slack: 1m}";
-    assert_eq!(slack(true, set), 60);
+    assert_eq!(slack(true, set), [60, 60]);
 }
 
 #[test]

@@ -107,9 +107,9 @@ pub(crate) fn config() -> TenantConfig {
         service_graphs: ServiceGraphsConfig {
             dimensions: vec![CALL.to_owned()],
             histogram_buckets: vec![1.0],
-            ..ServiceGraphsConfig::default()
+            ..TenantConfig::tempo().service_graphs
         },
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     }
 }
 

@@ -46,7 +46,7 @@ impl Tenant {
     fn new(change: impl FnOnce(&mut TenantConfig)) -> Self {
         let mut config = TenantConfig {
             processors: Processors::from_iter([Processor::SpanMetrics, Processor::ServiceGraphs]),
-            ..TenantConfig::default()
+            ..TenantConfig::tempo()
         };
         change(&mut config);
         let clock = Clock::manual(NOW);

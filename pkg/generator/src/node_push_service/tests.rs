@@ -72,7 +72,7 @@ impl Fixture {
             overrides: Overrides::fixed(TenantConfig {
                 processors: Processors::from_iter([Processor::SpanMetrics, processor]),
                 ring_size: Some(0),
-                ..TenantConfig::default()
+                ..TenantConfig::tempo()
             }),
             remote_write: None,
             metrics: GeneratorMetrics::register(&mut registry),

@@ -120,7 +120,7 @@ fn span(trace: u8, kind: i32, ratio: &str) -> Span {
 fn only_graphs() -> TenantConfig {
     let mut config = TenantConfig {
         processors: Processors::from_iter([Processor::ServiceGraphs]),
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     };
     config.service_graphs.span_multiplier_key = "ratio".to_owned();
     config

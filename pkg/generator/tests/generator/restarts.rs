@@ -125,7 +125,7 @@ impl Harness {
 fn span_metrics() -> TenantConfig {
     TenantConfig {
         processors: Processors::from_iter([Processor::SpanMetrics]),
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     }
 }
 
@@ -137,7 +137,7 @@ fn everything() -> TenantConfig {
             Processor::ServiceGraphs,
             Processor::HostInfo,
         ]),
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     };
     config.span_metrics.enable_target_info = true;
     config.service_graphs.enable_unpaired_metrics = true;

@@ -39,7 +39,7 @@ const PROMETHEUS: &str = "x-prometheus-scrape-timeout-seconds";
 fn harness() -> Harness {
     let mut config = TenantConfig {
         processors: Processors::from_iter([Processor::SpanMetrics, Processor::ServiceGraphs]),
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     };
     config.span_metrics.enable_target_info = true;
     config.registry.generate_native_histograms = HistogramMode::Both;

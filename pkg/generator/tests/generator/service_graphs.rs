@@ -25,7 +25,7 @@ pub(crate) const CONSUMER: i32 = 5;
 pub(crate) fn graphs(change: impl FnOnce(&mut ServiceGraphsConfig)) -> Harness {
     let mut config = TenantConfig {
         processors: Processors::from_iter([Processor::ServiceGraphs]),
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     };
     change(&mut config.service_graphs);
     Harness::with(config, false)
@@ -388,7 +388,7 @@ async fn span_with_the_id_of_another_replaces_it() {
 async fn invalid_weight_counts_once_in_every_processor() {
     let mut config = TenantConfig {
         processors: Processors::from([Processor::SpanMetrics, Processor::ServiceGraphs]),
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     };
     config.service_graphs.span_multiplier_key = "ratio".to_owned();
     config.span_metrics.span_multiplier_key = "ratio".to_owned();
@@ -429,7 +429,7 @@ async fn edge_has_the_weight_of_the_span_that_arrived_last() {
 async fn calls_beyond_the_limit_of_series_keep_the_names_of_both_services() {
     let mut config = TenantConfig {
         processors: Processors::from_iter([Processor::ServiceGraphs]),
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     };
     // Two counters, and two histograms with eight bounds.
     config.registry.max_active_series = 2 + 2 * 11;

@@ -30,7 +30,7 @@ fn config() -> TenantConfig {
             Processor::ServiceGraphs,
             Processor::HostInfo,
         ]),
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     }
 }
 

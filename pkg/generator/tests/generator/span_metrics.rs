@@ -378,7 +378,7 @@ async fn each_host_has_a_series_and_its_spans_are_counted() {
     config.processors = Processors::from_iter([Processor::HostInfo]);
     let harness = Harness::new(config);
     let mut late = span("late", &[]);
-    late.end_time_unix_nano = NOW - 31_000 * MILLISECOND;
+    late.end_time_unix_nano = NOW - 601_000 * MILLISECOND;
     let node = [
         ("service.name", "shop"),
         ("k8s.node.name", "node-1"),

@@ -502,7 +502,7 @@ async fn message_can_get_more_consumers_after_a_restart() {
         let state = Some(directory.path().join("state"));
         let config = TenantConfig {
             processors: Processors::from([Processor::ServiceGraphs]),
-            ..TenantConfig::default()
+            ..TenantConfig::tempo()
         };
         let harness = Harness::start(config, true, state, Clock::manual(NOW));
         harness.generator.restore().remove();

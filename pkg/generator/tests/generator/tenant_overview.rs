@@ -16,7 +16,7 @@ const CLIENT: i32 = 3;
 fn with(processors: &[Processor]) -> Harness {
     Harness::new(TenantConfig {
         processors: processors.iter().copied().collect(),
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     })
 }
 
@@ -82,7 +82,7 @@ impl Harness {
 fn overview_has_received_and_discarded_spans() {
     let mut config = TenantConfig {
         processors: Processors::from([Processor::SpanMetricsCount]),
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     };
     // The last free place is reserved for another service.
     config.registry.max_active_series = 4;

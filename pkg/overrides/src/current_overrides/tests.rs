@@ -454,3 +454,27 @@ overrides:
     assert_eq!(paths.len(), explained.len());
     assert_eq!(overrides.tenants(), [tenant("a")]);
 }
+
+#[test]
+fn value_of_a_preset_is_explained_by_the_key_that_chose_it() {
+    let harness = Harness::new(
+        "metrics_generator: {compatibility: tempo}",
+        "overrides:
+  '*': {metrics_generator: {processor: {span_metrics: {metric_names: agent}}}}
+  a: {metrics_generator: {ingestion_time_range_slack: 2m}}
+",
+    );
+    let explained = harness.reloader.overrides.explain(&tenant("a")).unwrap();
+    for (key, want) in [
+        ("service_graphs.use_span_links", "false metrics_generator 1"),
+        ("service_graphs.wait", "\"10s\" built-in "),
+        ("span_metrics.span_name_label", "\"operation\" * 2"),
+        ("query_metrics_delay", "\"2m\" tenant 3"),
+    ] {
+        let path = format!("metrics_generator.processor.{key}");
+        let found = explained.iter().find(|found| found.path == path).unwrap();
+        let line = found.place.as_ref().and_then(|it| it.rsplit(':').nth(1));
+        let line = line.unwrap_or_default();
+        assert_eq!(format!("{} {} {line}", found.value, found.layer), want);
+    }
+}

@@ -11,6 +11,7 @@ use crate::tenant_config::processors::{Processor, Processors};
 use crate::tenant_config::registry::{HistogramMode, LimiterType, SpanNameSanitization};
 use crate::tenant_config::remote_write::EndpointConfig;
 
+mod compatibility;
 mod flat_keys;
 mod metric_names;
 mod problems;

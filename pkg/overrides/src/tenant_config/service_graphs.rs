@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::span_metrics::{FilterPolicy, exponential_buckets};
 
+/// Default bucket bounds below Tempo's, in seconds. Most calls to databases and caches are this fast.
+const FAST_BUCKETS: [f64; 5] = [0.002, 0.005, 0.01, 0.025, 0.05];
+
 /// Settings of the service-graphs processor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -20,8 +23,9 @@ pub struct ServiceGraphsConfig {
     pub max_items: u64,
     /// Accepted for compatibility; one timer expires all edges. Has no effect.
     pub workers: u64,
-    /// Upper bounds of the latency histogram buckets, in seconds. Default: 0.1 to 12.8, each twice
-    /// the one before.
+    /// Upper bounds of the latency histogram buckets, in seconds. Default: 0.002, 0.005, 0.01, 0.025,
+    /// 0.05, and 0.1 to 12.8, each twice the one before; with `compatibility: tempo` only those from
+    /// 0.1.
     pub histogram_buckets: Vec<f64>,
     /// Attributes that become labels. Default: none.
     pub dimensions: Vec<String>,
@@ -70,12 +74,28 @@ pub struct ServiceGraphsConfig {
     /// Default: false.
     pub bridge_internal_spans: bool,
     /// Whether producers and consumers are also paired by span links. The first 128 links of a span
-    /// are used. Default: false.
+    /// are used. Default: true; false with `compatibility: tempo`.
     pub use_span_links: bool,
     /// Whether a span counts as a request if its parent span is in another service, whatever the
     /// span kinds are. All spans then wait for their counterpart, which takes more memory. Default:
-    /// false.
+    /// true; false with `compatibility: tempo`.
     pub pair_any_span_kind: bool,
+}
+
+impl ServiceGraphsConfig {
+    /// Gives Tempo's defaults to the keys that are not set, for `compatibility: tempo`.
+    pub fn apply_tempo_defaults(&mut self, is_set: impl Fn(&str) -> bool) {
+        macro_rules! tempo {
+            ($key:ident: $value:expr) => {
+                if !is_set(stringify!($key)) {
+                    self.$key = $value;
+                }
+            };
+        }
+        tempo!(histogram_buckets: tempo_buckets());
+        tempo!(use_span_links: false);
+        tempo!(pair_any_span_kind: false);
+    }
 }
 
 impl Default for ServiceGraphsConfig {
@@ -85,7 +105,7 @@ impl Default for ServiceGraphsConfig {
             wait: Duration::from_secs(10),
             max_items: 1_000_000,
             workers: 10,
-            histogram_buckets: exponential_buckets(0.1, 8),
+            histogram_buckets: [&FAST_BUCKETS[..], &tempo_buckets()].concat(),
             dimensions: Vec::new(),
             enable_client_server_prefix: false,
             enable_messaging_system_latency_histogram: false,
@@ -103,8 +123,12 @@ impl Default for ServiceGraphsConfig {
             enable_unpaired_metrics: false,
             database_wait_for_server: false,
             bridge_internal_spans: false,
-            use_span_links: false,
-            pair_any_span_kind: false,
+            use_span_links: true,
+            pair_any_span_kind: true,
         }
     }
+}
+
+fn tempo_buckets() -> Vec<f64> {
+    exponential_buckets(0.1, 8)
 }

@@ -123,6 +123,7 @@ mod tests {
     #[test]
     fn rejects_limits_and_receivers_even_as_null() {
         for key in [
+            "compatibility",
             "max_active_series",
             "max_active_entities",
             "limiter_type",

@@ -366,7 +366,7 @@ mod tests {
     fn location_of_a_removed_span_is_empty() {
         let mut config = TenantConfig {
             processors: [Processor::ServiceGraphs].into(),
-            ..TenantConfig::default()
+            ..TenantConfig::tempo()
         };
         config.service_graphs.bridge_internal_spans = true;
         let processor = ServiceGraphs::new(&config, &mut WantedKeys::default()).unwrap();

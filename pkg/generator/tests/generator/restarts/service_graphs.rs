@@ -9,7 +9,7 @@ const CLIENT: i32 = 3;
 pub(crate) fn graphs() -> TenantConfig {
     let mut config = TenantConfig {
         processors: Processors::from_iter([Processor::ServiceGraphs, Processor::SpanMetrics]),
-        ..TenantConfig::default()
+        ..TenantConfig::tempo()
     };
     let graphs = &mut config.service_graphs;
     graphs.bridge_internal_spans = true;

@@ -22,7 +22,7 @@ async fn filtered_and_late_spans_are_in_the_ledger() {
     let mut client = span("client", &[]);
     client.kind = 3;
     let mut late = span("late", &[]);
-    late.end_time_unix_nano = NOW - 31_000 * MILLISECOND;
+    late.end_time_unix_nano = NOW - 601_000 * MILLISECOND;
     let spans = vec![
         span("kept", &[("path", "/x/health")]),
         span("health", &[("path", "/healthz")]),
@@ -49,7 +49,7 @@ fn late_spans_are_rejected_where_they_would_have_counted() {
     };
     for (config, rejected) in [(span_metrics(), 2), (TenantConfig::default(), 0)] {
         let harness = Harness::new(config);
-        let slack = 31_000 * MILLISECOND;
+        let slack = 601_000 * MILLISECOND;
         let spans = vec![ends(NOW), ends(NOW - slack), ends(NOW + slack)];
         let outcome = harness.push_bytes(request(SHOP, spans).encode_to_vec());
         let outcome = outcome.unwrap();
