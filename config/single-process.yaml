@@ -41,7 +41,7 @@ distributor:
           endpoint: 127.0.0.1:4318
 
 metrics_generator:
-  # Count a request once if the client repeats it within two minutes.
+  # Count a request once if the client repeats it within ten minutes.
   deduplicate_pushes: true
   registry:
     # Interval between two samples of a series.

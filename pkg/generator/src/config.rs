@@ -54,9 +54,9 @@ pub struct GeneratorConfig {
     /// a lane of its own. Default: 0, the number of CPUs.
     pub max_lanes: usize,
 
-    /// Whether to recognize a push whose bytes were applied for the same tenant within the last two
-    /// minutes. It gets the same response and is not applied again, so that a client's retry is
-    /// counted once. Switch this off only for clients that intentionally send the same spans with
+    /// Whether to recognize a push whose bytes were applied for the same tenant within its slack, but
+    /// at least two and at most ten minutes. It gets the same response and is not applied again, so
+    /// that a client's retry is counted once. Switch this off only for clients that intentionally send the same spans with
     /// the same ids several times. Default: true.
     pub deduplicate_pushes: bool,
 

@@ -26,7 +26,7 @@ pub struct Dependencies {
     /// The maximum number of pushes of one tenant that are applied at the same time. Use the number
     /// of threads that push.
     pub max_lanes: usize,
-    /// Whether a push that was applied within the last two minutes is recognized and not applied
+    /// Whether a push that was applied recently is recognized and not applied
     /// again.
     pub deduplicate_pushes: bool,
     /// The instance id of this generator, for tenants that configure a label with it.

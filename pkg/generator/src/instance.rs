@@ -82,6 +82,9 @@ impl Instance {
             tenant: tenant.clone(),
             instance_label: dependencies.instance_label.clone(),
         };
+        if let Some(deduplicator) = &deduplicator {
+            deduplicator.set_slack(config.ingestion_time_range_slack);
+        }
         let now_ms = dependencies.clock.unix_millis();
         let aggregator = Aggregator::new(identity, config, registry, now_ms);
         let metrics = TenantMetrics::new(&dependencies.metrics, tenant);
@@ -173,6 +176,9 @@ impl Instance {
         });
         if let Some(writer) = &self.collector.writer {
             writer.set_destinations(&destinations(&config));
+        }
+        if let Some(deduplicator) = &self.deduplicator {
+            deduplicator.set_slack(config.ingestion_time_range_slack);
         }
         let next = Arc::new(before.with_config(config, self.clock.unix_millis()));
         if before.edge_rules().is_none() {

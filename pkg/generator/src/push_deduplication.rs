@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use hashbrown::HashTable;
 use model::{ClusterSeed, PushOutcome, hash_request};
@@ -17,12 +18,14 @@ use self::applied_pushes::Queue;
 
 mod applied_pushes;
 
-/// How long after a push its bytes are recognized, in seconds. OpenTelemetry SDKs and the Collector
-/// give up or send a new request well before.
-const WINDOW_SECONDS: u32 = 120;
+/// The shortest and longest time after a push for which its bytes are recognized, in seconds. Between
+/// them it is the tenant's slack, because the spans of a retry would count again until then. An
+/// OpenTelemetry Collector retries for five minutes.
+const MIN_WINDOW_SECONDS: u32 = 120;
+const MAX_WINDOW_SECONDS: u32 = 600;
 
 /// The maximum number of pushes to remember for all tenants together. This is enough for 8,700 per
-/// second and takes about 25 MB.
+/// second in the shortest window, and takes about 25 MB.
 const MAX_PUSHES: usize = 1 << 20;
 
 /// The number of pushes that a tenant can always remember, even if others have used up the shared
@@ -81,6 +84,8 @@ struct PushKey([u32; 3]);
 
 #[derive(Debug, Default)]
 struct KnownPushes {
+    /// The tenant's `ingestion_time_range_slack`.
+    slack: Duration,
     /// The pushes that are being applied: at most one for each thread that pushes.
     pending: Vec<PushKey>,
     applied: Queue,
@@ -105,6 +110,11 @@ impl PushDeduplicator {
             seed,
             known: Mutex::default(),
         }
+    }
+
+    /// Sets the tenant's slack, which decides how long pushes are remembered.
+    pub(crate) fn set_slack(&self, slack: Duration) {
+        self.known.lock().slack = slack;
     }
 
     /// Starts a push, which the caller has to apply now. An empty push is always new.
@@ -150,7 +160,7 @@ impl PushDeduplicator {
         let now = seconds(now_unix_nanos);
         loop {
             let mut known = self.known.lock();
-            let forgotten = known.forget(now, FORGET_BATCH);
+            let forgotten = known.forget(now, FORGET_BATCH, &self.capacity);
             self.capacity.give_back(forgotten);
             if forgotten < FORGET_BATCH {
                 known.shrink();
@@ -189,7 +199,7 @@ impl PushDeduplicator {
             let mut numbers = push.as_chunks().0.iter().copied().map(u32::from_le_bytes);
             let [a, b, c, spans, at] = [(); 5].map(|()| numbers.next().unwrap_or_default());
             let key = PushKey([a, b, c]);
-            if is_recent(at, now) && known.find(key, now).is_none() {
+            if is_recent(at, now, known.window_seconds()) && known.find(key, now).is_none() {
                 let outcome = PushOutcome {
                     spans: spans.into(),
                     ..PushOutcome::default()
@@ -217,7 +227,7 @@ impl PendingPush<'_> {
         known.pending.retain(|pending| *pending != key);
         let now = seconds(now_unix_nanos);
         // Forgetting up to two pushes for each new one keeps outdated ones from piling up.
-        capacity.give_back(known.forget(now, 2));
+        capacity.give_back(known.forget(now, 2, capacity));
         if known.applied.len() >= GUARANTEED_PUSHES && capacity.is_full() {
             capacity.give_back(known.forget_oldest());
         }
@@ -242,6 +252,11 @@ impl Drop for PushDeduplicator {
 }
 
 impl KnownPushes {
+    fn window_seconds(&self) -> u32 {
+        let slack = u32::try_from(self.slack.as_secs()).unwrap_or(u32::MAX);
+        slack.clamp(MIN_WINDOW_SECONDS, MAX_WINDOW_SECONDS)
+    }
+
     fn find_earlier(&mut self, key: PushKey, now_unix_nanos: u64) -> Option<EarlierPush> {
         if self.pending.contains(&key) {
             return Some(EarlierPush::BeingApplied);
@@ -252,12 +267,12 @@ impl KnownPushes {
 
     /// Returns the response to the push with this key, if it was applied recently.
     fn find(&mut self, key: PushKey, now: u32) -> Option<PushOutcome> {
-        let applied = &self.applied;
+        let (applied, window) = (&self.applied, self.window_seconds());
         let matches = |number: &u32| applied.get(*number).is_some_and(|a| a.key == key);
         let part = self.index.get_mut(key.part()).expected()?;
         let entry = part.find_entry(key.hash(), matches).ok()?;
         let number = *entry.get();
-        if is_recent(applied.at(number).expected()?, now) {
+        if is_recent(applied.at(number).expected()?, now, window) {
             return applied.outcome(number).expected();
         }
         // The push will be applied again and gets a new number.
@@ -274,13 +289,19 @@ impl KnownPushes {
     }
 
     /// Forgets up to `most` pushes that are too old, and returns their number.
-    fn forget(&mut self, now: u32, most: usize) -> usize {
+    fn forget(&mut self, now: u32, most: usize, capacity: &SharedCapacity) -> usize {
+        // Most retries come soon. The old pushes of one tenant must not take the place of the new
+        // ones of another.
+        let window = match capacity.is_half_full() {
+            true => MIN_WINDOW_SECONDS,
+            false => self.window_seconds(),
+        };
         let mut forgotten = 0;
         while forgotten < most
             && self
                 .applied
                 .at(self.applied.first)
-                .is_some_and(|at| !is_recent(at, now))
+                .is_some_and(|at| !is_recent(at, now, window))
         {
             forgotten += self.forget_oldest();
         }
@@ -347,14 +368,18 @@ impl SharedCapacity {
         self.0.fetch_sub(pushes, Ordering::Relaxed);
     }
 
+    fn is_half_full(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= MAX_PUSHES / 2
+    }
+
     fn is_full(&self) -> bool {
         self.0.load(Ordering::Relaxed) >= MAX_PUSHES
     }
 }
 
-/// Returns whether a push that was applied at `at` is recognized at `now`, both in seconds.
-fn is_recent(at: u32, now: u32) -> bool {
-    now.saturating_sub(at) <= WINDOW_SECONDS
+/// Returns whether a push that was applied at `at` is within a window at `now`, all in seconds.
+fn is_recent(at: u32, now: u32, window: u32) -> bool {
+    now.saturating_sub(at) <= window
 }
 
 fn seconds(unix_nanos: u64) -> u32 {

@@ -27,7 +27,7 @@ pub(crate) enum DiscardReason {
     ProcessorOff,
     /// Its tenant has no processor at all.
     NoProcessors,
-    /// The same push was applied within the last two minutes.
+    /// The same push was applied recently.
     Duplicate,
     /// A filter policy of span metrics excluded it.
     SpanMetricsFiltered,

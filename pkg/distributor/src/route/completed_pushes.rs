@@ -1,8 +1,8 @@
 //! Remembers completed pushes, so that a retry of one whose response was lost counts once.
 //!
 //! Generators deduplicate their shares of a retry, but only while they live and the ring splits the
-//! push into the same shares. So the distributor itself repeats its response, for as long as
-//! generators would deduplicate. As nothing is left to do for such a push, one hash of its bytes is
+//! push into the same shares. So the distributor itself repeats its response, for the shortest
+//! time that generators deduplicate. As nothing is left to do for such a push, one hash of its bytes is
 //! all that has to be kept.
 
 use model::{Push, PushOutcome, hash_request};

@@ -176,3 +176,30 @@ fn push_at_a_clock_that_was_set_back_is_recognised_as_long_as_the_one_before() {
     assert!(!push(&deduplicator, b"after", NOW + 120 * SECOND));
     assert!(push(&deduplicator, b"after", NOW + 121 * SECOND));
 }
+
+#[test]
+fn push_is_recognized_for_the_slack_within_bounds() {
+    for (slack, window) in [(30, 120), (300, 300), (600, 600), (43_200, 600)] {
+        let deduplicator = PushDeduplicator::new(SharedCapacity::default(), None);
+        deduplicator.set_slack(Duration::from_secs(slack));
+        assert!(push(&deduplicator, b"bytes", NOW));
+        let last = NOW + window * SECOND;
+        deduplicator.forget(last);
+        assert!(!push(&deduplicator, b"bytes", last), "{slack}");
+        assert!(push(&deduplicator, b"bytes", last + SECOND), "{slack}");
+    }
+}
+
+#[test]
+fn pushes_older_than_two_minutes_give_way_when_memory_is_short() {
+    let capacity = SharedCapacity::default();
+    let deduplicator = PushDeduplicator::new(capacity.clone(), None);
+    deduplicator.set_slack(Duration::from_secs(600));
+    push(&deduplicator, b"old", NOW);
+    push(&deduplicator, b"recent", NOW + 100 * SECOND);
+    capacity.0.fetch_add(MAX_PUSHES / 2, Ordering::Relaxed);
+    let now = NOW + 200 * SECOND;
+    deduplicator.forget(now);
+    assert!(!push(&deduplicator, b"recent", now));
+    assert!(push(&deduplicator, b"old", now));
+}

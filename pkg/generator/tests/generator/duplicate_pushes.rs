@@ -80,16 +80,22 @@ fn retried_push_gets_the_same_response_and_is_counted_once() {
 }
 
 #[test]
-fn push_is_new_again_after_two_minutes() {
-    let harness = span_metrics(true);
-    harness.push(push("acme", bytes(1, 2))).unwrap();
-    harness.clock.set(NOW + 120 * SECOND);
-    harness.push(push("acme", bytes(1, 2))).unwrap();
-    assert_eq!(harness.ledger("acme"), [4, 2, 0, 2]);
-    harness.clock.set(NOW + 121 * SECOND);
-    harness.push(push("acme", bytes(1, 2))).unwrap();
-    // By now its spans are too old. They are discarded for that reason, and not as duplicates.
-    assert_eq!(harness.ledger("acme"), [6, 2, 0, 2]);
+fn push_is_new_again_only_when_its_spans_are_too_old() {
+    for (defaults, window) in [(TenantConfig::tempo(), 120), (TenantConfig::default(), 600)] {
+        let config = TenantConfig {
+            processors: Processors::from_iter([Processor::SpanMetrics]),
+            ..defaults
+        };
+        let harness = Harness::with(config, true);
+        harness.push(push("acme", bytes(1, 2))).unwrap();
+        harness.clock.set(NOW + window * SECOND);
+        harness.push(push("acme", bytes(1, 2))).unwrap();
+        assert_eq!(harness.ledger("acme"), [4, 2, 0, 2]);
+        harness.clock.set(NOW + (window + 1) * SECOND);
+        harness.push(push("acme", bytes(1, 2))).unwrap();
+        // By now its spans are too old. They are discarded for that reason, and not as duplicates.
+        assert_eq!(harness.ledger("acme"), [6, 2, 0, 2]);
+    }
 }
 
 #[test]
