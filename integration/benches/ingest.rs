@@ -234,6 +234,7 @@ fn collection() -> Collection<'static> {
     Collection {
         now_ms: 2_000,
         zero_ms: 1_000,
+        exemplars_from_ms: 0,
         idle_since_ms: 0,
         consumers: &[Consumer::RemoteWrite],
     }

@@ -28,6 +28,7 @@ mod idle_tenants;
 mod invalid_tenant_ids;
 mod kubernetes_manifests;
 mod last_valid_overrides;
+mod late_exemplars;
 mod late_spans;
 mod log_injection;
 mod make_cluster;

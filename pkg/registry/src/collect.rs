@@ -23,6 +23,9 @@ pub struct Collection<'a> {
     /// `now_ms`, and after every sample that this tenant has sent, because receivers reject older
     /// samples.
     pub zero_ms: i64,
+    /// The earliest timestamp of an exemplar. It must be after every sample that this tenant has sent,
+    /// and so after every exemplar, because receivers reject older ones.
+    pub exemplars_from_ms: i64,
     /// Series without a span since this time end.
     pub idle_since_ms: i64,
     /// The consumers that take exemplars. An exemplar is freed when all of them have received it.
@@ -117,6 +120,7 @@ impl Collection<'_> {
         let reader = Reader {
             now_ms: self.now_ms,
             zero_ms: Some(self.zero_ms),
+            exemplars_from_ms: self.exemplars_from_ms,
             is_zero: false,
             consumer: Some(Consumer::RemoteWrite),
         };

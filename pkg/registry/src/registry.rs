@@ -396,6 +396,7 @@ mod tests {
         let collection = Collection {
             now_ms,
             zero_ms: now_ms - 1,
+            exemplars_from_ms: 0,
             idle_since_ms: now_ms - 60_000,
             consumers: &[Consumer::RemoteWrite],
         };

@@ -15,6 +15,8 @@ pub(crate) struct Reader {
     pub(crate) now_ms: i64,
     /// In a collection, the timestamp of the zero sample before the first value of a series.
     pub(crate) zero_ms: Option<i64>,
+    /// The earliest timestamp of an exemplar.
+    pub(crate) exemplars_from_ms: i64,
     /// Whether cumulative series are reported as 0, whatever their value.
     pub(crate) is_zero: bool,
     /// The consumer that receives exemplars, if any.
@@ -81,7 +83,7 @@ impl<'a, S: SampleSink> SampleWriter<'a, S> {
                     column.le.iter().zip(buckets).zip(column.cells.start..)
                 {
                     count += in_bucket;
-                    let mut exemplar = self.exemplar(cell as u16);
+                    let mut exemplar = self.exemplar(cell as u16).map(|it| self.in_order(it));
                     if excess > 0 && exemplar.take().is_some() {
                         excess -= 1;
                     }
@@ -169,8 +171,14 @@ impl<'a, S: SampleSink> SampleWriter<'a, S> {
             .collect();
         exemplars.sort_by(|a, b| a.value.total_cmp(&b.value));
         exemplars.drain(..exemplars.len().saturating_sub(self.max_exemplars));
-        // Prometheus drops an exemplar that is older than the previous one of its series.
-        exemplars.sort_by_key(|exemplar| exemplar.timestamp_ms);
+        // Receivers reject an exemplar that is not later than the previous one of its series.
+        exemplars.sort_by_key(|it| (self.in_order(*it).timestamp_ms, it.timestamp_ms));
+        let mut latest_ms = i64::MAX;
+        for exemplar in exemplars.iter_mut().rev() {
+            exemplar.timestamp_ms = self.in_order(*exemplar).timestamp_ms.min(latest_ms);
+            latest_ms = exemplar.timestamp_ms.saturating_sub(1);
+        }
+        exemplars.retain(|exemplar| exemplar.timestamp_ms >= self.reader.exemplars_from_ms);
         exemplars
     }
 
@@ -187,15 +195,22 @@ impl<'a, S: SampleSink> SampleWriter<'a, S> {
         available.count().saturating_sub(self.max_exemplars)
     }
 
-    /// Returns the exemplar of a cell. If its span ends in the future, within the slack, it gets
-    /// the time of the sample, because an exemplar must not be later than its sample.
+    /// Returns the exemplar of a cell, with the end time of its span.
     fn exemplar(&mut self, cell: u16) -> Option<Exemplar> {
-        let mut exemplar = match self.reader.consumer? {
-            Consumer::RemoteWrite => self.exemplars.take(self.head.exemplars, cell)?,
-            Consumer::Scrape => self.exemplars.show(self.head.exemplars, cell)?,
-        };
-        exemplar.timestamp_ms = exemplar.timestamp_ms.min(self.reader.now_ms);
-        Some(exemplar)
+        match self.reader.consumer? {
+            Consumer::RemoteWrite => self.exemplars.take(self.head.exemplars, cell),
+            Consumer::Scrape => self.exemplars.show(self.head.exemplars, cell),
+        }
+    }
+
+    /// Gives an exemplar the time of its sample if its span came late or ends in the future. So it is
+    /// later than all earlier exemplars of its series: see docs/adr/0040-late-spans.md.
+    fn in_order(&self, mut exemplar: Exemplar) -> Exemplar {
+        let in_time = self.reader.exemplars_from_ms..=self.reader.now_ms;
+        if !in_time.contains(&exemplar.timestamp_ms) {
+            exemplar.timestamp_ms = self.reader.now_ms;
+        }
+        exemplar
     }
 }
 

@@ -101,6 +101,9 @@ impl Scrape {
         let reader = Reader {
             now_ms: self.now_ms,
             zero_ms: None,
+            // Each scrape must see the same time, or the scraper stores the exemplar again. It drops
+            // one that is out of order, and keeps the samples.
+            exemplars_from_ms: i64::MIN,
             is_zero,
             consumer: (self.takes_exemplars && !is_zero).then_some(Consumer::Scrape),
         };

@@ -109,6 +109,7 @@ fn twenty_million_names_against_a_limit_of_ten_thousand_series() {
             let collection = Collection {
                 now_ms,
                 zero_ms: now_ms - 1,
+                exemplars_from_ms: 0,
                 idle_since_ms: 0,
                 consumers: &[Consumer::RemoteWrite],
             };

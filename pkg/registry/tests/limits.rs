@@ -96,6 +96,7 @@ fn collect(registry: &Registry, now_ms: i64) -> Written {
         Collection {
             now_ms,
             zero_ms: now_ms - 1,
+            exemplars_from_ms: 0,
             idle_since_ms: now_ms - 60_000,
             consumers: &[Consumer::RemoteWrite],
         },

@@ -175,6 +175,7 @@ fn collect(registry: &Registry, now_ms: i64) -> Written {
         Collection {
             now_ms,
             zero_ms: now_ms - 10,
+            exemplars_from_ms: 0,
             idle_since_ms: now_ms - 60_000,
             consumers: &[Consumer::RemoteWrite],
         },
@@ -262,6 +263,36 @@ fn limit_of_exemplars_keeps_the_last_one_of_the_highest_powers_of_two() {
         );
         assert_eq!(exemplar_values(&collect(&registry, 400)), want, "{limit}");
         assert!(collect(&registry, 500).exemplars.is_empty(), "{limit}");
+    }
+}
+
+#[test]
+fn exemplars_of_one_sample_have_different_times_after_the_previous_sample() {
+    // All spans end at 5.
+    let cases: [(i64, &[i64]); 4] = [
+        (0, &[3, 4, 5]),
+        (4, &[4, 5]),
+        (201, &[398, 399, 400]),
+        (400, &[400]),
+    ];
+    for (exemplars_from_ms, want) in cases {
+        let (registry, table) = registry(native(doubling(0, 0)).limiting_exemplars(5));
+        let spans = [0.1, 1.0, 8.0].map(|value| ("a", value, 1.0));
+        push(&registry, &table, 100, &spans);
+        collect(&registry, 200);
+        let collection = Collection {
+            now_ms: 400,
+            zero_ms: 399,
+            exemplars_from_ms,
+            idle_since_ms: 0,
+            consumers: &[Consumer::RemoteWrite],
+        };
+        let mut written = Written::default();
+        registry.collect(collection, &mut written);
+        let times = written.exemplars["latency a"].iter();
+        let times: Vec<_> = times.map(|exemplar| exemplar.timestamp_ms).collect();
+        assert_eq!(times, want, "{exemplars_from_ms}");
+        assert_eq!(exemplar_values(&written).last(), Some(&8.0));
     }
 }
 

@@ -144,6 +144,7 @@ impl Tenant {
             Collection {
                 now_ms,
                 zero_ms: now_ms - 10,
+                exemplars_from_ms: 0,
                 idle_since_ms: now_ms - 15 * MINUTE,
                 consumers,
             },

@@ -175,6 +175,8 @@ pub(super) fn traced_requests(
                 is_error: labels.get("status_code") == Some("STATUS_CODE_ERROR"),
                 exemplar: Exemplar {
                     value: exemplar.value / names.unit.per_second(),
+                    // A trace from the future would stay the newest one, and expire the others.
+                    timestamp_ms: exemplar.timestamp_ms.min(now_ms),
                     ..exemplar
                 },
             });

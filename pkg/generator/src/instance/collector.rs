@@ -26,6 +26,10 @@ const MILLIS_PER_MINUTE: i64 = 60_000;
 /// in milliseconds.
 const FAR_AHEAD_MS: i64 = 10 * MILLIS_PER_MINUTE;
 
+/// Mimir drops exemplars that are more than this older than their samples, in milliseconds:
+/// <https://github.com/grafana/mimir/pull/544>.
+const MAX_EXEMPLAR_AGE_MS: i64 = 5 * MILLIS_PER_MINUTE;
+
 /// The kind of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CollectionKind {
@@ -78,6 +82,8 @@ struct SampleTimes {
     /// The time of the zero sample before the first value of a series. It is at the end of the
     /// previous minute, but after everything that was sent before, and before the value.
     zero_ms: i64,
+    /// The earliest time of an exemplar: after everything that was sent before.
+    exemplars_from_ms: i64,
 }
 
 /// Receives samples with the same external labels.
@@ -292,7 +298,8 @@ impl Collector {
         metrics: &TenantMetrics,
     ) -> u64 {
         let clock_ms = self.clock.corrected_millis();
-        let SampleTimes { now_ms, zero_ms } = SampleTimes::new(clock_ms, self.last_sample_ms());
+        let times = SampleTimes::new(clock_ms, self.last_sample_ms());
+        let now_ms = times.now_ms;
         let stale_ms = stale_ms(&source.config);
         let scraped_ms = self.last_scrape_ms.load(Ordering::Relaxed);
         let is_scraped = scraped_ms > now_ms.saturating_sub(EXEMPLAR_SCRAPE_TIMEOUT_MS);
@@ -303,7 +310,8 @@ impl Collector {
         };
         let collection = Collection {
             now_ms,
-            zero_ms,
+            zero_ms: times.zero_ms,
+            exemplars_from_ms: times.exemplars_from_ms,
             idle_since_ms: match ends {
                 true => i64::MAX,
                 false => clock_ms.saturating_sub(stale_ms),
@@ -332,9 +340,16 @@ impl SampleTimes {
         };
         let now_ms = clock_ms.max(last_ms + 2);
         let end_of_last_minute = now_ms - now_ms.rem_euclid(MILLIS_PER_MINUTE) - 1_000;
+        let zero_ms = end_of_last_minute.max(last_ms + 1).min(now_ms - 1);
         Self {
             now_ms,
-            zero_ms: end_of_last_minute.max(last_ms + 1).min(now_ms - 1),
+            zero_ms,
+            // Without a recent sample, the zero sample makes the same assumption about what the
+            // receiver has.
+            exemplars_from_ms: match last_ms >= now_ms - MAX_EXEMPLAR_AGE_MS {
+                true => last_ms + 1,
+                false => zero_ms,
+            },
         }
     }
 }
@@ -407,15 +422,23 @@ mod tests {
             (125_000, 124_998, 124_999),
             (120_000, 0, 119_000),
         ] {
-            let want = SampleTimes {
-                now_ms,
-                zero_ms: want,
-            };
-            assert_eq!(
-                SampleTimes::new(now_ms, last_ms),
-                want,
-                "{now_ms} {last_ms}"
-            );
+            let times = SampleTimes::new(now_ms, last_ms);
+            let got = (times.now_ms, times.zero_ms);
+            assert_eq!(got, (now_ms, want), "{now_ms} {last_ms}");
+        }
+    }
+
+    #[test]
+    fn exemplars_come_after_the_last_sample_and_are_recent() {
+        for (name, last_ms, want) in [
+            ("the usual interval", 590_000, 590_001),
+            ("the longest interval", 305_000, 305_001),
+            ("after a pause", 304_999, 599_000),
+            ("without a sample", 0, 599_000),
+            ("the clock was set back", 700_000, 700_001),
+        ] {
+            let times = SampleTimes::new(605_000, last_ms);
+            assert_eq!(times.exemplars_from_ms, want, "{name}");
         }
     }
 

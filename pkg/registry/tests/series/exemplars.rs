@@ -44,6 +44,7 @@ fn exemplar_is_in_every_scrape_until_two_more_collections() {
         let collection = Collection {
             now_ms,
             zero_ms: now_ms - 1,
+            exemplars_from_ms: 0,
             idle_since_ms: 0,
             consumers: &[Consumer::Scrape],
         };
@@ -76,6 +77,27 @@ fn exemplar_is_never_later_than_its_sample() {
     let times = written.exemplars.values();
     let times: Vec<_> = times.map(|exemplar| exemplar.timestamp_ms).collect();
     assert_eq!(times, [5, 4_000]);
+}
+
+#[test]
+fn exemplar_of_a_late_span_has_the_time_of_its_sample() {
+    for (end_ms, want) in [(5, 4_000), (3_000, 4_000), (3_001, 3_001), (4_000, 4_000)] {
+        let (registry, table) = registry(0);
+        let mut span = update("a", 0.1);
+        span.timestamp_ms = end_ms;
+        registry.apply(&table, &[span], 3_500, |_, _| Ok(()));
+        let collection = Collection {
+            now_ms: 4_000,
+            zero_ms: 3_999,
+            exemplars_from_ms: 3_001,
+            idle_since_ms: 0,
+            consumers: &[Consumer::RemoteWrite],
+        };
+        let mut written = Written::default();
+        registry.collect(collection, &mut written);
+        let times = written.exemplars.values().map(|it| it.timestamp_ms);
+        assert_eq!(times.collect::<Vec<_>>(), [want], "{end_ms}");
+    }
 }
 
 #[test]

@@ -182,6 +182,7 @@ fn collect_into<S: SampleSink + Default>(registry: &Registry, now_ms: i64) -> S 
         Collection {
             now_ms,
             zero_ms: now_ms - 1_000,
+            exemplars_from_ms: 0,
             idle_since_ms: now_ms - 60_000,
             consumers: &[Consumer::RemoteWrite],
         },
