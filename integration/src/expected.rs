@@ -221,8 +221,13 @@ impl Outcome {
         outcome.spans_received = metrics.sum("spanmill_generator_spans_received_total", &of_tenant);
         for sample in metrics.select("spanmill_generator_spans_discarded_total", &of_tenant) {
             let label = |name: &str| sample.labels.get(name).cloned().unwrap_or_default();
-            let key = (label("processor"), label("reason"));
-            outcome.discarded.insert(key, sample.value);
+            let reason = match label("reason") {
+                // Tempo takes such spans for late ones: D57 in `docs/differences.md`.
+                reason if reason == "no_end_time" => "outside_metrics_ingestion_slack".to_owned(),
+                reason => reason,
+            };
+            let key = (label("processor"), reason);
+            *outcome.discarded.entry(key).or_default() += sample.value;
         }
         outcome
     }

@@ -1,4 +1,5 @@
-//! Spans that arrive too late to be counted are reported to the client, in all variants of OTLP.
+//! Spans that arrive too late to be counted are reported: to the client in all variants of OTLP, in the
+//! log, and on the pages.
 
 #![allow(
     clippy::unwrap_used,
@@ -15,10 +16,10 @@ use http_body_util::{BodyExt as _, Full};
 use prost::Message as _;
 use proto::otlp::collector::{ExportTraceServiceRequest, ExportTraceServiceResponse};
 use serde_json::{Value, json};
-use spanmill_integration::Spanmill;
-use spanmill_integration::http::client;
+use spanmill_integration::http::{client, text_of};
 use spanmill_integration::spanmill::SINGLE_TENANT;
 use spanmill_integration::traces::{Traces, post};
+use spanmill_integration::{Spanmill, eventually};
 use tonic::body::Body;
 use tonic::codegen::Service as _;
 use tonic::transport::Endpoint;
@@ -65,6 +66,64 @@ async fn late_spans_are_a_partial_success() -> anyhow::Result<()> {
 
     is_partial(&export(&spanmill, &request(21)).await?)?;
     spanmill.finish(&[(SINGLE_TENANT, 6)]).await
+}
+
+#[tokio::test]
+async fn log_and_pages_name_the_setting() -> anyhow::Result<()> {
+    const SETTING: &str = "metrics_generator.ingestion_time_range_slack";
+
+    let spanmill = Spanmill::builder().start().await?;
+    let mut only_late = request(1);
+    only_late.resource_spans[0].scope_spans[0].spans.truncate(3);
+    for (request, has_services) in [(only_late, false), (request(11), true)] {
+        is_partial(
+            &post(&spanmill.otlp_http(), &request, None)
+                .await?
+                .accepted()?,
+        )?;
+        for path in ["/", "/services", "/send"] {
+            let page = text_of(client().get(spanmill.api(path))).await?;
+            let parts = ["arrived too late", "more than 10m ", SETTING];
+            ensure!(parts.iter().all(|part| page.contains(part)), "{page}");
+            ensure!(!page.contains("within 15 seconds"), "{page}");
+            ensure!(
+                path != "/" || page.contains("shop") == has_services,
+                "{page}"
+            );
+        }
+        eventually("a warning", || async {
+            ensure!(spanmill.log().contains(SETTING), "none");
+            Ok(())
+        })
+        .await?;
+    }
+    let log = spanmill.stop().await?;
+    ensure!(log.matches(SETTING).count() == 1, "{log}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn span_without_a_time_is_not_called_late() -> anyhow::Result<()> {
+    let spanmill = Spanmill::builder().start().await?;
+    let mut request = request(1);
+    let spans = &mut request.resource_spans[0].scope_spans[0].spans;
+    spans.truncate(1);
+    (spans[0].start_time_unix_nano, spans[0].end_time_unix_nano) = (0, 0);
+    let response = post(&spanmill.otlp_http(), &request, None).await?;
+    let message = response.accepted()?.partial_success.unwrap().error_message;
+    let want = "1 spans have no end time or timestamp, and are not counted";
+    ensure!(message == want, "{message}");
+    let page = text_of(client().get(spanmill.api("/"))).await?;
+    ensure!(
+        page.contains("Spans have no time") && !page.contains("too late"),
+        "{page}"
+    );
+    let log = spanmill.stop().await?;
+    ensure!(
+        log.contains("no end time") && !log.contains("too late"),
+        "{log}"
+    );
+    Ok(())
 }
 
 fn is_partial(response: &ExportTraceServiceResponse) -> anyhow::Result<()> {

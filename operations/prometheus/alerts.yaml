@@ -30,7 +30,7 @@ groups:
         expr: |
           sum by (job, tenant, reason) (
             max without (processor) (
-              rate(spanmill_generator_spans_discarded_total{processor!="local-blocks", reason=~"outside_metrics_ingestion_slack|malformed_span|invalid_id|invalid_utf8|no_processors"}[15m])
+              rate(spanmill_generator_spans_discarded_total{processor!="local-blocks", reason=~"outside_metrics_ingestion_slack|no_end_time|malformed_span|invalid_id|invalid_utf8|no_processors"}[15m])
             )
           )
             / on (job, tenant) group_left ()

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::services::TimeRejections;
+
 /// `/api/v1/receivers`: where and how clients send traces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiversResponse {
@@ -18,6 +20,9 @@ pub struct ReceiversResponse {
     pub needs_credentials: bool,
     /// The state of the tenant's first traces.
     pub progress: IngestProgress,
+    /// Spans that were rejected because of their time.
+    #[serde(default)]
+    pub time_rejections: TimeRejections,
 }
 
 /// A receiver of another protocol than OTLP.

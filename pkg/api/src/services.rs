@@ -20,6 +20,10 @@ pub struct ServicesResponse {
     pub period_seconds: f64,
     /// Whether any span of the tenant has arrived since the process started.
     pub has_spans: bool,
+    /// Spans that were rejected because of their time: in the last five minutes, or since the start
+    /// if there are no services.
+    #[serde(default)]
+    pub time_rejections: TimeRejections,
     /// Services, databases, queues and external callers, by name.
     pub services: Vec<ServiceSummary>,
     /// Calls between them. Empty in the response of `/api/v1/services`.
@@ -29,6 +33,24 @@ pub struct ServicesResponse {
     /// Nodes of the cluster whose spans are not included.
     #[serde(default)]
     pub missing: Vec<MissingNode>,
+}
+
+/// When spans were last rejected because of their time, in milliseconds since the Unix epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimeRejections {
+    /// The arrival of the last span that ended too long ago or in the future.
+    pub late_ms: Option<i64>,
+    /// The arrival of the last span without an end time.
+    pub without_time_ms: Option<i64>,
+    /// The tenant's `ingestion_time_range_slack`, such as `10m`.
+    pub slack: String,
+}
+
+impl TimeRejections {
+    /// Returns whether no span was rejected.
+    pub fn is_empty(&self) -> bool {
+        self.late_ms.is_none() && self.without_time_ms.is_none()
+    }
 }
 
 /// The kind of a node on the map.

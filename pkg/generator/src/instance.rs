@@ -284,7 +284,11 @@ impl Instance {
         }
         self.metrics
             .edges(aggregator.edges.items(), aggregator.edges.waiting_spans());
-        Ok(ledger.outcome(config.processors.iter().any(Processor::makes_series)))
+        let makes_series = config.processors.iter().any(Processor::makes_series);
+        if makes_series {
+            self.status.pushed(ledger, now_ms);
+        }
+        Ok(ledger.outcome(makes_series))
     }
 
     /// Does the periodic work for the tenant, and collects its series. Returns `None` if there was
@@ -382,8 +386,11 @@ impl Instance {
     /// Returns the recent activity of the tenant's services, with details of the service `detail`.
     pub(crate) fn activity(&self, detail: Option<&str>) -> ActivityReport {
         self.waiting_spans().expire();
-        let now_ms = self.clock.unix_millis();
-        self.activity.report(&self.aggregator(), detail, now_ms)
+        let (aggregator, now_ms) = (self.aggregator(), self.clock.unix_millis());
+        ActivityReport {
+            time_rejections: self.status.time_rejections(&aggregator.config),
+            ..self.activity.report(&aggregator, detail, now_ms)
+        }
     }
 
     /// Returns the inspection of a service, and starts one if there is none; `None` if too many others

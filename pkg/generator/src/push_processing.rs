@@ -20,7 +20,7 @@ use crate::processors::service_graphs::{
 use crate::processors::span_metrics::SpanMetrics;
 use crate::processors::{Processors, Tables};
 use crate::span_ledger::{DiscardReason, Ledger};
-use crate::time_slack::TimeSlack;
+use crate::time_slack::{TimeSlack, has_no_time};
 
 use self::separate_counters::CounterUpdates;
 use self::span_acceptance::SpanAcceptance;
@@ -271,7 +271,10 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             return Ok(());
         }
         if !self.acceptance.admits(&span) {
-            self.discard(DiscardReason::OutsideMetricsIngestionSlack);
+            self.discard(match has_no_time(span.end_time_unix_nano) {
+                true => DiscardReason::NoEndTime,
+                false => DiscardReason::OutsideMetricsIngestionSlack,
+            });
             return Ok(());
         }
         self.accepted_spans += 1;

@@ -17,6 +17,8 @@ use strum::VariantArray;
 pub(crate) enum DiscardReason {
     /// It ended too long ago, or ends too far in the future.
     OutsideMetricsIngestionSlack,
+    /// It does not say when it ended.
+    NoEndTime,
     /// It is not a valid protobuf span.
     MalformedSpan,
     /// Its trace id is longer than 16 bytes, or its span id is longer than 8.
@@ -199,8 +201,8 @@ impl Ledger {
     }
 
     /// Returns the response to the client. Spans that a retry cannot help are reported as rejected.
-    /// Spans outside the time slack are among them only if the tenant has a processor, which would
-    /// have counted them.
+    /// Spans outside the time slack or without a time are among them only if the tenant has a
+    /// processor, which would have counted them.
     pub(crate) fn outcome(&self, has_processor: bool) -> PushOutcome {
         let mut rejected_spans = 0;
         let mut reasons = Vec::new();
@@ -215,10 +217,17 @@ impl Ledger {
                 "ended too long ago or end in the future, and are not counted: see \
                  metrics_ingestion_time_range_slack",
             ),
+            (
+                DiscardReason::NoEndTime,
+                "have no end time or timestamp, and are not counted",
+            ),
         ] {
             let spans = self.discarded.of(reason);
-            if spans > 0 && (has_processor || reason != DiscardReason::OutsideMetricsIngestionSlack)
-            {
+            let is_by_time = matches!(
+                reason,
+                DiscardReason::OutsideMetricsIngestionSlack | DiscardReason::NoEndTime
+            );
+            if spans > 0 && (has_processor || !is_by_time) {
                 rejected_spans += spans;
                 reasons.push(format!("{spans} spans {problem}"));
             }

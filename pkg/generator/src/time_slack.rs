@@ -3,6 +3,10 @@
 
 use std::time::Duration;
 
+/// The first day of 1970, in nanoseconds. A span that ends within it has no time: a Zipkin span without
+/// `timestamp` ends its duration after 0.
+const FIRST_DAY_NS: u64 = 86_400 * 1_000_000_000;
+
 /// The range of accepted end times, in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeSlack {
@@ -30,6 +34,11 @@ impl TimeSlack {
     pub(crate) fn admits(self, end_unix_nanos: u64) -> bool {
         (self.earliest..=self.latest).contains(&end_unix_nanos)
     }
+}
+
+/// Returns whether the end of a span is no real time.
+pub(crate) fn has_no_time(end_unix_nanos: u64) -> bool {
+    end_unix_nanos < FIRST_DAY_NS
 }
 
 #[cfg(test)]

@@ -67,6 +67,10 @@ pub(crate) fn explain(reason: &str) -> Option<Reason> {
             "Look for late exporters and wrong clocks, or raise \
              metrics_generator.ingestion_time_range_slack.",
         ),
+        "no_end_time" => (
+            "The span has no end time, or in Zipkin's format no timestamp",
+            "Check the instrumentation of the client.",
+        ),
         "metrics_generation_skipped" => ("The client asked for no metrics", ""),
         "no_processors" => (
             "The tenant has no processors",

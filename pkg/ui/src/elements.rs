@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use api::services::{NodeKind, RequestStats};
+use api::services::{NodeKind, RequestStats, TimeRejections};
 use api::tenants::MissingNode;
 use maud::{Markup, Render, html};
 use telemetry::Expected as _;
@@ -168,6 +168,28 @@ pub(crate) fn missing_nodes(missing: &[MissingNode]) -> Markup {
                     (missing.len()) " nodes did not answer, and their data is not included:"
                 }
                 ul { @for node in missing { li { (name(&node.node)) ": " bdi { (node.why) } } } }
+            }
+        }
+    }
+}
+
+/// Renders a notice for each kind of span that was rejected because of its time.
+pub(crate) fn time_notices(rejections: &TimeRejections) -> Markup {
+    html! {
+        @if let Some(ms) = rejections.late_ms {
+            p.notice.wait {
+                strong { "Spans arrived too late, and are not counted. " }
+                "The last one arrived at " (time_of_day(ms)) ", more than " (rejections.slack)
+                " after or before its end. Check the queues and clocks of the clients, or raise "
+                code { "metrics_generator.ingestion_time_range_slack" }
+                " in the overrides of this tenant."
+            }
+        }
+        @if let Some(ms) = rejections.without_time_ms {
+            p.notice.wait {
+                strong { "Spans have no time, and are not counted. " }
+                "The last one arrived at " (time_of_day(ms)) ". A span needs an end time, or in \
+                Zipkin's format a " code { "timestamp" } ". Check the instrumentation of the clients."
             }
         }
     }

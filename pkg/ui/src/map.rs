@@ -16,7 +16,7 @@ mod text;
 use api::services::{ServicesResponse, Unconnected};
 use maud::{Markup, html};
 
-use crate::elements::{partial_notice, time_of_day};
+use crate::elements::{partial_notice, time_notices, time_of_day};
 use crate::format::period;
 use crate::frame::{Frame, Page};
 use graph::Graph;
@@ -138,6 +138,7 @@ fn notices(frame: &Frame, response: &ServicesResponse, graph: &Graph<'_>) -> Mar
             .iter()
             .all(|node| node.unconnected == Some(Unconnected::ProcessorOff));
     html! {
+        (time_notices(&response.time_rejections))
         @if response.left_out > 0 {
             div.notice {
                 (response.left_out) " more services and calls are not shown: the history keeps a \

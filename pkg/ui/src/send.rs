@@ -3,7 +3,7 @@
 use api::receivers::{IngestProgress, ReceiversResponse};
 use maud::{Markup, html};
 
-use crate::elements::copied;
+use crate::elements::{copied, time_notices};
 use crate::frame::{Frame, Page};
 use crate::links::percent_encoded;
 use crate::yaml;
@@ -17,7 +17,7 @@ const TENANT_HEADER: &str = "X-Scope-OrgID";
 pub fn page(frame: &Frame, send: &ReceiversResponse) -> String {
     let content = html! {
         h1 { "Send traces" }
-        div #send-status role="status" data-live { (progress(frame, send.progress)) }
+        div #send-status role="status" data-live { (progress(frame, send)) }
         div.columns {
             section {
                 h2 { "From an application" }
@@ -55,9 +55,11 @@ pub fn page(frame: &Frame, send: &ReceiversResponse) -> String {
     frame.page(Page::Send, "Send traces", Some(REFRESH_SECONDS), &content)
 }
 
-fn progress(frame: &Frame, progress: IngestProgress) -> Markup {
+fn progress(frame: &Frame, send: &ReceiversResponse) -> Markup {
     html! {
-        @match progress {
+        (time_notices(&send.time_rejections))
+        @match send.progress {
+            IngestProgress::NoSeries if !send.time_rejections.is_empty() => {},
             IngestProgress::NoSpans => p.notice.waiting {
                 strong { "Waiting for the first span. " }
                 "Services appear up to 15 seconds after it, with the next collection. "

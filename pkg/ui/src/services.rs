@@ -4,7 +4,7 @@ use api::services::{ServiceSummary, ServicesResponse};
 use maud::{Markup, html};
 
 use crate::chart::sparkline;
-use crate::elements::{Column, kind, name, name_filter, partial_notice, time_of_day};
+use crate::elements::{Column, kind, name, name_filter, partial_notice, time_notices, time_of_day};
 use crate::format::{counted, duration, error_ratio, percent, period, quantile, rate};
 use crate::frame::{Frame, Page};
 use crate::health::Health;
@@ -35,6 +35,7 @@ pub fn page(frame: &Frame, response: &ServicesResponse, sort: &str) -> String {
             (name_filter(TABLE))
         }
         div #(TABLE) data-live {
+            (time_notices(&response.time_rejections))
             @if response.services.is_empty() { (nothing(frame, response)) }
             @else { (summary(frame, response)) (table(frame, response, sort)) }
         }
@@ -45,10 +46,10 @@ pub fn page(frame: &Frame, response: &ServicesResponse, sort: &str) -> String {
 /// Renders the reason why there are no services.
 fn nothing(frame: &Frame, response: &ServicesResponse) -> Markup {
     html! {
-        @if response.has_spans {
-            p.notice { "Spans have arrived. Their services appear after the next collection, within 15 seconds." }
-        } @else {
+        @if !response.has_spans {
             p.notice { "No spans have arrived yet. " a href=(frame.link("/send")) { "Send traces" } "." }
+        } @else if response.time_rejections.is_empty() {
+            p.notice { "Spans have arrived. Their services appear after the next collection, within 15 seconds." }
         }
     }
 }

@@ -16,9 +16,10 @@ const DESTINATION: Labels = &[
     ("url", Of("endpoint")),
 ];
 
-/// Reasons for discarded spans that Tempo's generator also has.
+/// Reasons for which Tempo's generator also discards spans. It reports the second as the first.
 const TEMPO_REASONS: &[&str] = &[
     "outside_metrics_ingestion_slack",
+    "no_end_time",
     "span_metrics_filtered",
     "service_graphs_filtered",
     "invalid_utf8",

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use api::services::NodeKind;
+use api::services::{NodeKind, TimeRejections};
 use overrides::{HistogramUnit, SpanMetricsConfig};
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,9 @@ pub struct ActivityReport {
     pub edges: Vec<EdgeActivity>,
     /// The number of services and edges beyond the limit, which the report lacks.
     pub left_out: u64,
+    /// Spans that were rejected because of their time. Nodes of earlier versions do not send this.
+    #[serde(default)]
+    pub time_rejections: TimeRejections,
     /// Details of the requested service.
     pub detail: Option<ServiceDetail>,
 }
@@ -286,6 +289,11 @@ impl ActivityReport {
         self.has_classic_histograms |= other.has_classic_histograms;
         self.has_target_info |= other.has_target_info;
         self.left_out = self.left_out.max(other.left_out);
+        let (own, others) = (&mut self.time_rejections, other.time_rejections);
+        own.without_time_ms = own.without_time_ms.max(others.without_time_ms);
+        if others.late_ms > own.late_ms {
+            (own.late_ms, own.slack) = (others.late_ms, others.slack);
+        }
         let name = |service: &ServiceActivity| service.name.clone();
         merge_by_key(
             &mut self.services,

@@ -22,7 +22,7 @@ use crate::processors::service_graphs::SpanIdSharing;
 use crate::rule::{hex, shown, shown_text};
 use crate::single_span_requests::{SingleSpan, single_spans};
 use crate::span_ledger::{DiscardReason, Discarded, Ledger, ProcessorLedger};
-use crate::time_slack::TimeSlack;
+use crate::time_slack::{TimeSlack, has_no_time};
 
 mod edges;
 
@@ -176,11 +176,14 @@ impl Explainer<'_, '_> {
 
     fn slack(&self, end: u64, now: u64) -> Rule {
         let slack = self.request.config.ingestion_time_range_slack;
+        let is_in_time = TimeSlack::around(now, slack).admits(end);
+        if !is_in_time && has_no_time(end) {
+            return Rule::new("ingestion_time_range_slack", "it has no end time: rejected");
+        }
         let (away, side) = match now.checked_sub(end) {
             Some(away) => (away, "before"),
             None => (end - now, "after"),
         };
-        let is_in_time = TimeSlack::around(now, slack).admits(end);
         let away = duration::format(Duration::from_nanos(away));
         let slack = duration::format(slack);
         let verdict = if is_in_time { "accepted" } else { "rejected" };

@@ -4,6 +4,8 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::services::TimeRejections;
+use overrides::{Processor, TenantConfig};
 use registry::{LabelStats, Limits, RegistryStats};
 use telemetry::LogThrottle;
 
@@ -11,6 +13,7 @@ use super::{Instance, limits};
 use crate::aggregator::Aggregator;
 use crate::metrics::{Discards, TenantMetrics};
 use crate::receive_rate::{Rate, Rates};
+use crate::span_ledger::{DiscardReason, Ledger};
 
 /// The minimum interval between two equal warnings about a tenant.
 const LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
@@ -63,6 +66,12 @@ pub(super) struct Status {
     collected_ms: AtomicI64,
     overflowed: Warning,
     without_processors: Warning,
+    late: Warning,
+    without_time: Warning,
+    /// The last arrival of a span outside the slack, and of one without a time, in milliseconds since
+    /// the Unix epoch. 0 before the first one.
+    late_ms: AtomicI64,
+    without_time_ms: AtomicI64,
 }
 
 /// A warning about a counter that grows.
@@ -119,6 +128,32 @@ impl Status {
             collected_ms: AtomicI64::new(0),
             overflowed: warning(),
             without_processors: warning(),
+            late: warning(),
+            without_time: warning(),
+            late_ms: AtomicI64::new(0),
+            without_time_ms: AtomicI64::new(0),
+        }
+    }
+
+    /// Records whether a push had spans that were rejected because of their time.
+    pub(super) fn pushed(&self, ledger: &Ledger, now_ms: i64) {
+        for (reason, last_ms) in [
+            (DiscardReason::OutsideMetricsIngestionSlack, &self.late_ms),
+            (DiscardReason::NoEndTime, &self.without_time_ms),
+        ] {
+            if ledger.discarded.of(reason) > 0 {
+                last_ms.store(now_ms, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Returns when spans were last rejected because of their time.
+    pub(super) fn time_rejections(&self, config: &TenantConfig) -> TimeRejections {
+        let last = |ms: &AtomicI64| Some(ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0);
+        TimeRejections {
+            late_ms: last(&self.late_ms),
+            without_time_ms: last(&self.without_time_ms),
+            slack: settings::duration::format(config.ingestion_time_range_slack),
         }
     }
 
@@ -143,13 +178,38 @@ impl Status {
                  applies to all generators together, and `spanmillctl cardinality` shows the cause"
             );
         }
-        let spans = metrics.spans_without_processors();
+        let spans = metrics.discarded_for(DiscardReason::NoProcessors);
         if self.without_processors.is_due(spans) {
             tracing::warn!(
                 %tenant,
                 spans,
                 "tenant has no processors, its spans are discarded; set \
                  metrics_generator.processors in its overrides"
+            );
+        }
+        let config = &aggregator.config;
+        // Recent spans are stored whatever the slack is.
+        if !config.processors.iter().any(Processor::makes_series) {
+            return;
+        }
+        let spans = metrics.discarded_for(DiscardReason::OutsideMetricsIngestionSlack);
+        if self.late.is_due(spans) {
+            tracing::warn!(
+                %tenant,
+                spans,
+                slack = %settings::duration::format(config.ingestion_time_range_slack),
+                "spans arrive too late or end in the future, and are not counted; check the clients' \
+                 queues and clocks, or raise metrics_generator.ingestion_time_range_slack in the \
+                 tenant's overrides"
+            );
+        }
+        let spans = metrics.discarded_for(DiscardReason::NoEndTime);
+        if self.without_time.is_due(spans) {
+            tracing::warn!(
+                %tenant,
+                spans,
+                "spans have no end time or timestamp, and are not counted; check the clients' \
+                 instrumentation"
             );
         }
     }

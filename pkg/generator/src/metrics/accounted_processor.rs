@@ -60,6 +60,7 @@ impl AccountedProcessor {
                 DiscardReason::MalformedSpan,
                 DiscardReason::InvalidId,
                 DiscardReason::Duplicate,
+                DiscardReason::NoEndTime,
                 DiscardReason::OutsideRetention,
                 DiscardReason::NoServerSpan,
                 DiscardReason::NotWritten,

@@ -22,6 +22,7 @@ const ALL: &str = "all";
 /// The reasons why a span reaches no processor.
 const REASONS_BEFORE_PROCESSORS: &[DiscardReason] = &[
     DiscardReason::OutsideMetricsIngestionSlack,
+    DiscardReason::NoEndTime,
     DiscardReason::MalformedSpan,
     DiscardReason::InvalidId,
     DiscardReason::MetricsGenerationSkipped,
@@ -238,10 +239,10 @@ impl TenantMetrics {
         }
     }
 
-    /// Returns the number of spans that arrived while the tenant had no processor.
-    pub(crate) fn spans_without_processors(&self) -> u64 {
+    /// Returns the number of spans that reached no processor for a reason.
+    pub(crate) fn discarded_for(&self, wanted: DiscardReason) -> u64 {
         let mut all = self.discarded.0.iter();
-        let found = all.find(|(reason, _)| *reason == DiscardReason::NoProcessors);
+        let found = all.find(|(reason, _)| *reason == wanted);
         found.map_or(0, |(_, spans)| spans.get())
     }
 

@@ -8,7 +8,7 @@ use span_store::SpanStore;
 use span_store::log::record::{PushSummary, Selection};
 
 use crate::span_ledger::{DiscardReason, Discarded, ProcessorLedger};
-use crate::time_slack::TimeSlack;
+use crate::time_slack::{TimeSlack, has_no_time};
 
 /// The time range that metrics accept, and the stored spans of tenants that have the local-blocks
 /// processor.
@@ -110,6 +110,8 @@ impl StoredSpans {
         }
         let reason = if !selection.has_valid_ids(span) {
             DiscardReason::InvalidId
+        } else if has_no_time(span.end_time_unix_nano) {
+            DiscardReason::NoEndTime
         } else if !selection.is_in_time(span) {
             DiscardReason::OutsideRetention
         } else {

@@ -1,6 +1,7 @@
 //! Query metrics: counters that TraceQL queries increase.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::{Push, TenantId};
 use overrides::{Processor, Processors, QueryMetricConfig, TenantConfig};
@@ -81,6 +82,28 @@ async fn counter_has_each_span_once_in_the_period_in_which_it_ended() {
     assert_eq!(value(&harness, series).await, Some(3.0));
     let other = "errors_total{service_name=\"bank\"}";
     assert_eq!(value(&harness, other).await, Some(1.0));
+}
+
+#[tokio::test]
+async fn delay_decides_whether_a_late_span_counts() {
+    for (delay, want) in [(30, 1.0), (90, 2.0)] {
+        let query = QueryMetricConfig {
+            name: "spans_total".to_owned(),
+            query: "{} | count_over_time()".to_owned(),
+        };
+        let harness = Harness::new(TenantConfig {
+            processors: Processors::from([Processor::LocalBlocks]),
+            queries: [query].into(),
+            query_metrics_delay: Duration::from_secs(delay),
+            ..TenantConfig::default()
+        });
+        push(&harness, "shop", 1, NOW);
+        evaluate(&harness, NOW + SECOND);
+        evaluate(&harness, NOW + 60 * SECOND);
+        push(&harness, "shop", 2, NOW);
+        evaluate(&harness, NOW + 120 * SECOND);
+        assert_eq!(value(&harness, "spans_total").await, Some(want), "{delay}");
+    }
 }
 
 #[tokio::test]

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use api::services::{
     EdgeSummary, EndpointSummary, InstanceSummary, NodeKind, PromqlQuery, RequestHistory,
-    RequestStats, ServiceResponse, ServiceSummary, ServicesResponse, TraceSummary, Unconnected,
+    RequestStats, ServiceResponse, ServiceSummary, ServicesResponse, TimeRejections, TraceSummary,
+    Unconnected,
 };
 use api::tenants::MissingNode;
 use generator::{ActivityReport, EdgeActivity, MinuteActivity, Requests, ServiceActivity};
@@ -17,6 +18,8 @@ use crate::config::ui_config::TRACE_ID;
 const MINUTE: f64 = 60.0;
 /// Minimum length of a history in minutes, so that charts have a steady width.
 const MIN_MINUTES: usize = 10;
+/// How long a span that was rejected because of its time is reported, in milliseconds.
+const REJECTION_NOTICE_MS: i64 = 5 * 60_000;
 
 /// Returns all services and the requests between them.
 pub(super) fn services(
@@ -33,10 +36,23 @@ pub(super) fn services(
         until_ms: has_spans.then_some(report.until_ms),
         period_seconds: report.period_seconds,
         has_spans,
+        time_rejections: recent_rejections(&report),
         services: services.map(|service| context.summarize(service)).collect(),
         edges: edges(report.edges.iter()),
         left_out: report.left_out,
         missing,
+    }
+}
+
+/// Leaves out old rejections, unless they explain why there are no services.
+fn recent_rejections(report: &ActivityReport) -> TimeRejections {
+    let is_shown =
+        |ms: &i64| report.services.is_empty() || *ms >= report.until_ms - REJECTION_NOTICE_MS;
+    let all = &report.time_rejections;
+    TimeRejections {
+        late_ms: all.late_ms.filter(is_shown),
+        without_time_ms: all.without_time_ms.filter(is_shown),
+        slack: all.slack.clone(),
     }
 }
 

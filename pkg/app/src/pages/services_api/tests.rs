@@ -60,6 +60,26 @@ fn service_without_edges_has_a_reason() {
 }
 
 #[test]
+fn late_spans_are_reported_for_five_minutes_or_while_there_is_no_service() {
+    for (until_ms, services, want) in [
+        (301_000, report().services, Some(1_000)),
+        (301_001, report().services, None),
+        (301_001, Vec::new(), Some(1_000)),
+    ] {
+        let mut late = ActivityReport::default();
+        late.time_rejections.late_ms = Some(1_000);
+        let mut report = ActivityReport {
+            until_ms,
+            services,
+            ..report()
+        };
+        report.merge(late);
+        let response = activity_response::services(&TenantId::single(), Some(report), Vec::new());
+        assert_eq!(response.time_rejections.late_ms, want, "{until_ms}");
+    }
+}
+
+#[test]
 fn lists_calls_by_name() {
     let call = |server: &str| EdgeActivity {
         client: "shop".to_owned(),

@@ -18,7 +18,8 @@ impl Ui {
         headers: &HeaderMap,
     ) -> ReceiversResponse {
         let config = self.overrides.for_tenant(tenant);
-        let progress = match self.services.map(tenant).await {
+        let response = self.services.map(tenant).await;
+        let progress = match &response {
             response if !response.services.is_empty() => IngestProgress::HasSeries,
             _ if config.processors.iter().next().is_none() => IngestProgress::NoProcessors,
             response if response.has_spans => IngestProgress::NoSeries,
@@ -59,6 +60,7 @@ impl Ui {
                 .then(|| tenant.to_string()),
             needs_credentials: self.has_authentication,
             progress,
+            time_rejections: response.time_rejections,
         }
     }
 }

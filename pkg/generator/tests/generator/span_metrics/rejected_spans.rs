@@ -41,6 +41,28 @@ async fn filtered_and_late_spans_are_in_the_ledger() {
     }
 }
 
+#[tokio::test]
+async fn spans_within_ten_minutes_count_unless_compatibility_is_tempo() {
+    for (defaults, want) in [(TenantConfig::default(), 3), (TenantConfig::tempo(), 0)] {
+        let harness = Harness::new(TenantConfig {
+            processors: Processors::from_iter([Processor::SpanMetrics]),
+            ..defaults
+        });
+        let spans = [
+            ("tail-sampled", NOW - 32 * SECOND),
+            ("retried", NOW - 600 * SECOND),
+            ("clock ahead", NOW + 600 * SECOND),
+        ];
+        let spans = spans.map(|(name, end_time_unix_nano)| Span {
+            start_time_unix_nano: end_time_unix_nano - SECOND,
+            end_time_unix_nano,
+            ..span(name, &[])
+        });
+        harness.push_spans(SHOP, spans.into());
+        assert_eq!(harness.calls().await.len(), want);
+    }
+}
+
 #[test]
 fn late_spans_are_rejected_where_they_would_have_counted() {
     let ends = |end_time_unix_nano| Span {
@@ -77,6 +99,7 @@ async fn impossible_times_make_no_impossible_duration() {
         ("ends in ten years", NOW, NOW + TEN_YEARS, None),
         ("ends at the end of time", 0, u64::MAX, None),
         ("has no end", NOW, 0, None),
+        ("has no time but a duration", 0, 5 * SECOND, None),
     ] {
         let harness = Harness::new(TenantConfig {
             processors: Processors::from_iter([Processor::SpanMetrics, Processor::ServiceGraphs]),
@@ -94,7 +117,13 @@ async fn impossible_times_make_no_impossible_duration() {
         assert_eq!(sum("traces_spanmetrics_latency_sum{"), want, "{name}");
         let of_edge = sum("traces_service_graph_request_server_seconds_sum{");
         assert_eq!(of_edge, want, "{name}");
-        assert_eq!(harness.has_own(late), took.is_none(), "{name}");
+        let discarded = match name {
+            "has no end" | "has no time but a duration" => {
+                late.replace("outside_metrics_ingestion_slack", "no_end_time")
+            }
+            _ => late.to_owned(),
+        };
+        assert_eq!(harness.has_own(&discarded), took.is_none(), "{name}");
     }
 }
 
