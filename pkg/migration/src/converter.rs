@@ -18,6 +18,7 @@ use self::destinations::Destination;
 use crate::Outcome::{Converted, Differs, NotNeeded, ToDo};
 use crate::output::Yaml;
 use crate::pipeline::{Component, Pipeline, Role};
+use crate::report::ACCURATE_EDGES;
 use crate::setting::Setting;
 use crate::{ConvertError, Input, Report};
 
@@ -188,6 +189,16 @@ impl<'a> Converter<'a> {
             tenant.set("collection_interval", interval);
         }
         tenant.set("ingestion_time_range_slack", "1h");
+        // The old programs pair spans as Tempo does. Slack and buckets are set on their own.
+        if self.processors.contains(&"service-graphs") {
+            tenant.set("compatibility", "tempo");
+            let message = format!(
+                "set to tempo, to keep the edges of {}. Without it, spanmill also counts \
+                 {ACCURATE_EDGES}; see docs/compatibility.md",
+                self.input.format.program()
+            );
+            self.report.general(Converted, "compatibility", message);
+        }
         if self.has_native_histograms {
             let mode = if self.has_classic_histograms {
                 "both"

@@ -7,6 +7,7 @@ use settings::{Content, Entry, Node, Place};
 
 use crate::Outcome::{Converted, Differs, NotNeeded, ToDo};
 use crate::output::Yaml;
+use crate::report::ACCURATE_EDGES;
 use crate::{Check, ConvertError, Input, Note, Outcome, Report, listen_address, variables};
 
 const RECEIVERS: &str = "distributor.receivers";
@@ -235,6 +236,17 @@ fn listeners(config: &mut Yaml, keeps_addresses: bool, report: &mut Report) {
 /// Restores the behavior of Tempo where spanmill's defaults give other series.
 fn defaults(config: &mut Yaml, report: &mut Report) {
     const ABSENT_SIDE: &str = "metrics_generator.processor.service_graphs.observe_absent_side";
+    const COMPATIBILITY: &str = "metrics_generator.compatibility";
+    let in_defaults = format!("overrides.defaults.{COMPATIBILITY}");
+    if config.get(COMPATIBILITY).is_none() && config.get(&in_defaults).is_none() {
+        config.set(COMPATIBILITY, "tempo");
+        let message = format!(
+            "set to tempo, to keep Tempo's series. Without it, spanmill also counts spans that are \
+             up to 10m late, {ACCURATE_EDGES}, and edges get buckets from 2 ms; see \
+             docs/compatibility.md"
+        );
+        report.general(Converted, COMPATIBILITY, message);
+    }
     if config.get(ABSENT_SIDE).is_none() {
         config.set(ABSENT_SIDE, true);
         report.general(

@@ -278,6 +278,25 @@ pub(super) fn remove_ignored(root: &mut Node) -> Vec<String> {
     warnings
 }
 
+/// Returns a warning for a file of Tempo that does not choose a set of defaults. Its author may
+/// expect Tempo's series.
+pub(super) fn defaults_warning(root: &Node, name: &str) -> Option<String> {
+    let blocks = [Some(root), root.get_path(&["overrides", "defaults"])];
+    let mut blocks = blocks.into_iter().flatten();
+    let is_set = |block: &Node| {
+        block
+            .get_path(&["metrics_generator", "compatibility"])
+            .is_some()
+    };
+    (!blocks.any(is_set)).then(|| {
+        format!(
+            "{name}: has settings of Tempo, but spanmill's defaults count more calls and late spans \
+             than Tempo's; set metrics_generator.compatibility to tempo to get Tempo's series, or \
+             to accurate to keep spanmill's"
+        )
+    })
+}
+
 fn remove_key(root: &mut Node, block: &[&str], key: &str) -> Option<String> {
     let entry = root.get_path_mut(block)?.remove(key)?;
     let path: Vec<_> = block.iter().chain([&key]).copied().collect();

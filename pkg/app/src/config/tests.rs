@@ -210,7 +210,7 @@ fn tempo_configuration_loads() {
     let loaded = load(text);
     let receivers = &loaded.config.distributor.receivers;
     assert!(receivers.zipkin.is_some() && receivers.jaeger.is_some());
-    assert_eq!(loaded.warnings.len(), 9, "{:#?}", loaded.warnings);
+    assert_eq!(loaded.warnings.len(), 10, "{:#?}", loaded.warnings);
     let storage = &loaded.config.metrics_generator.storage;
     assert_eq!(storage.path, Path::new("/var/tempo/generator/wal"));
     assert_eq!(storage.remote_write.len(), 1);
@@ -218,6 +218,26 @@ fn tempo_configuration_loads() {
     assert!(config.processors.contains(Processor::LocalBlocks));
     assert_eq!(config.registry.external_labels["replica"], "0");
     assert_eq!(config.registry.external_labels["zone"], "01");
+}
+
+#[test]
+fn file_of_tempo_gets_a_warning_until_it_chooses_its_defaults() {
+    for (text, is_warned) in [
+        ("", false),
+        ("ingester: {}", true),
+        (
+            "ingester: {}\nmetrics_generator: {compatibility: tempo}",
+            false,
+        ),
+        (
+            "ingester: {}\noverrides: {defaults: {metrics_generator: {compatibility: accurate}}}",
+            false,
+        ),
+    ] {
+        let warnings = load(text).warnings.join("\n");
+        let advice = "set metrics_generator.compatibility to tempo";
+        assert_eq!(warnings.contains(advice), is_warned, "{text}");
+    }
 }
 
 #[test]
@@ -252,6 +272,7 @@ storage: {path: /data, trace: {backend: s3}}
 server: {http_listen_port: 80, proxy_protocol_enabled: true}
 memberlist: {node_name: a}
 metrics_generator: {ring: {heartbeat_period: 5s}, processor: {local_blocks: {trace_idle_period: 1s}}}
+overrides: {defaults: {metrics_generator: {compatibility: tempo}}}
 ",
     );
     assert_eq!(loaded.config.storage.path, Path::new("/data"));
