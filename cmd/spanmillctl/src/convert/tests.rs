@@ -93,6 +93,7 @@ metrics_generator:
         basic_auth:
           username: shop
           password: hunter2
+  compatibility: tempo
   processor:
     service_graphs:
       observe_absent_side: true

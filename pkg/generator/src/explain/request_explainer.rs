@@ -177,8 +177,13 @@ impl Explainer<'_, '_> {
     fn slack(&self, end: u64, now: u64) -> Rule {
         let slack = self.request.config.ingestion_time_range_slack;
         let is_in_time = TimeSlack::around(now, slack).admits(end);
-        if !is_in_time && has_no_time(end) {
-            return Rule::new("ingestion_time_range_slack", "it has no end time: rejected");
+        if has_no_time(end) {
+            let finding = match is_in_time {
+                // Without an arrival time, a span arrives when it ends.
+                true => "it has no end time: accepted here, but a running spanmill rejects it",
+                false => "it has no end time: rejected",
+            };
+            return Rule::new("ingestion_time_range_slack", finding);
         }
         let (away, side) = match now.checked_sub(end) {
             Some(away) => (away, "before"),
