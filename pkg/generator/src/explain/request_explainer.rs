@@ -177,7 +177,8 @@ impl Explainer<'_, '_> {
     fn slack(&self, end: u64, now: u64) -> Rule {
         let slack = self.request.config.ingestion_time_range_slack;
         let is_in_time = TimeSlack::around(now, slack).admits(end);
-        if has_no_time(end) {
+        // Examples that people write often have small times. They are explained as usual.
+        if end == 0 || has_no_time(end) && !is_in_time {
             let finding = match is_in_time {
                 // Without an arrival time, a span arrives when it ends.
                 true => "it has no end time: accepted here, but a running spanmill rejects it",
