@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use model::{LabelSet, TenantId};
 use overrides::TenantConfig;
-use registry::{LabelChange, Registry, TableId};
+use registry::{LabelChange, Registry, Schema, TableId};
 use telemetry::Expected as _;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -71,6 +71,13 @@ impl Aggregator {
             }
         }
         next
+    }
+
+    /// Returns the successor with the same settings, if the limit now has room for postponed buckets.
+    pub(crate) fn with_postponed_buckets(&self, now_ms: i64) -> Option<Self> {
+        let fits = |wanted: &Schema| self.registry.with_fitting_bounds(wanted.clone()) == *wanted;
+        let has_room = self.tables.postponed.iter().any(fits);
+        has_room.then(|| self.with_config(Arc::clone(&self.config), now_ms))
     }
 
     /// Returns the successor with another registry.

@@ -10,6 +10,7 @@
 
 mod calls;
 mod cluster_view;
+mod earlier_buckets;
 mod increments;
 mod metrics;
 mod replication;

@@ -302,7 +302,12 @@ impl Instance {
         if !self.collector.admits(kind) {
             return None;
         }
-        let (aggregator, now_ms) = (self.aggregator(), self.clock.unix_millis());
+        let now_ms = self.clock.unix_millis();
+        if let Some(next) = self.aggregator().with_postponed_buckets(now_ms) {
+            self.aggregator.store(Arc::new(next));
+            self.collector.wake();
+        }
+        let aggregator = self.aggregator();
         self.inspections.forget_outdated(now_ms);
         self.status.log_warnings(&aggregator, &self.metrics);
         let mut collected = None;

@@ -44,6 +44,8 @@ pub(crate) struct Tables {
     /// Spans that are part of no edge.
     pub(crate) lost: Option<TableId>,
     pub(crate) hosts: Option<TableId>,
+    /// The schemas whose additional buckets wait for room under the series limit.
+    pub(crate) postponed: Vec<Schema>,
 }
 
 impl Processors {
@@ -73,18 +75,25 @@ impl Processors {
             }
             (None, None) => None,
         };
+        let mut postponed = Vec::new();
+        let mut fitting = |wanted: Schema| {
+            let schema = registry.with_fitting_bounds(wanted.clone());
+            postponed.extend((schema != wanted).then_some(wanted));
+            schema
+        };
         let (spans, graphs) = (self.span_metrics.as_ref(), self.service_graphs.as_ref());
         Tables {
-            spans: table(spans.map(SpanMetrics::schema), &before.spans),
+            spans: table(spans.map(|it| fitting(it.schema())), &before.spans),
             calls: table(self.calls().map(SeparateCounter::schema), &before.calls),
             events: table(self.events().map(SeparateCounter::schema), &before.events),
             target_info: table(
                 self.target_info().map(TargetInfo::schema),
                 &before.target_info,
             ),
-            edges: table(graphs.map(ServiceGraphs::schema), &before.edges),
+            edges: table(graphs.map(|it| fitting(it.schema())), &before.edges),
             lost: table(graphs.and_then(ServiceGraphs::lost_schema), &before.lost),
             hosts: table(self.host_info.as_ref().map(HostInfo::schema), &before.hosts),
+            postponed,
         }
     }
 

@@ -3,6 +3,8 @@
 
 use telemetry::Expected;
 
+use crate::bucket_changes::{bucket_of, rebucket};
+use crate::exemplars::{Entry, SAMPLED};
 use crate::limits::Limiter;
 use crate::schema::{Column, NativeColumn, Schema, cells_at};
 use crate::slots::{Slot, SlotMut};
@@ -68,25 +70,37 @@ impl<'a> CommonMetrics<'a> {
         };
         target.merge(number, &self.row, buckets, limiter, now_ms)
     }
+
+    /// Sets the exemplars of `source` in a slot of the target, with a sequence number.
+    pub(crate) fn add_exemplars(&self, source: Slot<'_>, target: &mut SlotMut<'_>, sequence: u64) {
+        for entry in source.exemplars() {
+            if let Some(cell) = self.target_cell(entry) {
+                target.set_exemplar(cell, entry.exemplar, sequence | entry.sequence & SAMPLED);
+            }
+        }
+    }
+
+    /// Returns the cell in the target for an exemplar of the source.
+    fn target_cell(&self, entry: &Entry) -> Option<u16> {
+        let mut columns = self.columns.iter();
+        let (from, to) = columns.find(|(from, _)| from.has_exemplar_cell(entry.cell))?;
+        if let Some(bounds) = to.metric.kind.bounds() {
+            return u16::try_from(to.cells.start + bucket_of(entry.exemplar.value, bounds)).ok();
+        }
+        let cell = usize::from(entry.cell);
+        let (from, to) = match from.native.as_ref().zip(to.native.as_ref()) {
+            Some((from, to)) if cell >= from.exemplar_cells().start => {
+                (from.exemplar_cells(), to.exemplar_cells())
+            }
+            // Only the source has a classic histogram.
+            _ if !from.le.is_empty() => return None,
+            _ => (from.cells.clone(), to.cells.clone()),
+        };
+        u16::try_from(to.start + cell - from.start).ok()
+    }
 }
 
 /// Copies cells. One side has none if a classic histogram is switched on or off.
 fn copy(from: &[f64], to: &mut [f64]) {
     to.iter_mut().zip(from).for_each(|(to, from)| *to = *from);
-}
-
-/// Copies the cells of a classic histogram to one with other bounds. Its sum, count and unchanged
-/// buckets continue. A new bucket starts with the observations that are known to be in it.
-fn rebucket((old_bounds, old): (&[f64], &[f64]), (new_bounds, new): (&[f64], &mut [f64])) {
-    new.fill(0.0);
-    for (cell, value) in old.iter().enumerate() {
-        let new_cell = match old_bounds.get(cell) {
-            Some(upper) => new_bounds.iter().take_while(|bound| *bound < upper).count(),
-            // The bucket `+Inf` and the sum.
-            None => new_bounds.len() + cell - old_bounds.len(),
-        };
-        if let Some(total) = new.get_mut(new_cell).expected() {
-            *total += value;
-        }
-    }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::bucket_changes::are_nested;
 use crate::common_metrics::CommonMetrics;
 use crate::exemplars::SAMPLED;
 use crate::schema::{Column, MetricKind};
@@ -22,7 +23,7 @@ use crate::walk::STEP_SLOTS;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AddedIncrements {
     /// The number of series whose counts were rejected, because this registry does not have their metric, or
-    /// has it with other buckets.
+    /// because both have bounds for it that the other one lacks.
     pub rejected_series: u64,
     /// An estimate of the spans that went to overflow series.
     pub overflowed_spans: u64,
@@ -105,10 +106,8 @@ impl Adder {
         let target = target.map(|(index, table)| (index, Arc::clone(&table.schema)));
         // Without a target, the schema is empty and all series are rejected.
         let (index, schema) = target.unwrap_or_default();
-        let mut common = CommonMetrics::new(&source.schema, &schema, |from, to| {
-            from.metric.name == to.metric.name && from.metric.kind == to.metric.kind
-        });
-        let series: u64 = common.columns.iter().map(|(from, _)| from.series).sum();
+        let mut common = CommonMetrics::new(&source.schema, &schema, can_add);
+        let series: u64 = common.columns.iter().map(added_series).sum();
         for (slot, count) in source.slots.active(0..source.slots.len()).zip(0..) {
             if count % STEP_SLOTS == 0 {
                 MutexGuard::bump(&mut home);
@@ -136,15 +135,7 @@ impl Adder {
         };
         let (Resolved::Slot(number) | Resolved::Overflow(number)) = resolved;
         if let Some(mut target) = common.add(slot, table, number, limiter, self.now_ms) {
-            for entry in slot.exemplars() {
-                if let Some(cell) = target_cell(&common.columns, entry.cell) {
-                    target.set_exemplar(
-                        cell,
-                        entry.exemplar,
-                        self.sequence | entry.sequence & SAMPLED,
-                    );
-                }
-            }
+            common.add_exemplars(slot, &mut target, self.sequence);
         }
         if let Resolved::Overflow(_) = resolved {
             home.updates_overflowed += 1;
@@ -153,19 +144,17 @@ impl Adder {
     }
 }
 
-/// Returns the cell in the table of series that corresponds to the cell of an exemplar in increments.
-fn target_cell(columns: &[(&Column, &Column)], cell: u16) -> Option<u16> {
-    let (from, to) = columns
-        .iter()
-        .find(|(from, _)| from.has_exemplar_cell(cell))?;
-    let cell = usize::from(cell);
-    let (from, to) = match from.native.as_ref().zip(to.native.as_ref()) {
-        Some((from, to)) if cell >= from.exemplar_cells().start => {
-            (from.exemplar_cells(), to.exemplar_cells())
-        }
-        _ => (from.cells.clone(), to.cells.clone()),
-    };
-    u16::try_from(to.start + cell - from.start).ok()
+/// Returns whether the increments of a metric can be added to a metric of the home. With unrelated bounds, which
+/// may even have another unit, observations would end up in buckets that they are not in.
+fn can_add(from: &Column, to: &Column) -> bool {
+    let bounds = from.metric.kind.bounds().zip(to.metric.kind.bounds());
+    from.continues_as(to) && bounds.is_none_or(|(from, to)| are_nested(from, to))
+}
+
+/// Returns how many series of a metric in increments the home has. It may lack the classic or the native histogram.
+fn added_series((from, to): &(&Column, &Column)) -> u64 {
+    let plain = from.series - u64::from(from.native.is_some());
+    plain * u64::from(from.plain_continues_as(to)) + u64::from(from.native_continues_as(to))
 }
 
 /// Estimates the number of spans in the last row by its first counter without a unit.

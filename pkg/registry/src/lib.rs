@@ -24,6 +24,7 @@
 
 mod allocation_size;
 pub mod binary_format;
+mod bucket_changes;
 mod collect;
 mod common_metrics;
 mod counter_increase;

@@ -134,6 +134,11 @@ impl Limiter {
         true
     }
 
+    /// Returns whether the existing label sets can have `more` series.
+    pub(crate) fn has_room_for(&self, more: u64) -> bool {
+        has_room(self.active.series, 0, more, self.limits.max_active_series)
+    }
+
     /// Admits a label set that was admitted before, whatever the limits are now.
     pub(crate) fn readmit(&mut self, series: u64, services: ServiceKeys) {
         self.active.add(series);

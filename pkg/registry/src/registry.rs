@@ -11,7 +11,7 @@ use crate::counter_increase::{Baseline, Increase};
 use crate::increments::{self, AddedIncrements};
 use crate::lanes::Lanes;
 use crate::limits::{Counts, LabelStats, Limits, RegistryStats};
-use crate::schema::Schema;
+use crate::schema::{Metric, Schema};
 use crate::scrape::{Family, Scrape};
 use crate::snapshot::{self, Snapshot, SnapshotHeader, SnapshotStats};
 use crate::survey::Survey;
@@ -89,6 +89,12 @@ impl Registry {
     pub fn replace_table(&self, table: &TableId, schema: Schema, now_ms: i64) -> TableId {
         let mut tables = self.merged(now_ms).lock();
         tables.replace(table.index, schema, now_ms)
+    }
+
+    /// Returns `wanted`, or the same with the current bounds of its histograms if the limit has no room for
+    /// more buckets. Replacing the table with `wanted` would then end label sets, and with them their counters.
+    pub fn with_fitting_bounds(&self, wanted: Schema) -> Schema {
+        self.tables.lock().with_fitting_bounds(wanted)
     }
 
     /// Ends the series of a table at the next collection.
@@ -242,6 +248,12 @@ impl Registry {
         let stats = increments::take(self.merged(header.saved_ms), header, idle_since_ms, out);
         self.lanes.shrink(&self.tables);
         stats
+    }
+
+    /// Returns a copy of restored increments. Classic histograms for which `bounds` returns some have these.
+    #[must_use]
+    pub fn with_bounds<'b>(&self, bounds: impl Fn(&Metric) -> Option<&'b [f64]>) -> Self {
+        Self::with_tables(self.tables.lock().with_bounds(bounds), 1)
     }
 
     /// Adds the counts of another registry, within the limits of this one.

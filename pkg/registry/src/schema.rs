@@ -188,6 +188,26 @@ impl Schema {
         schema
     }
 
+    /// Returns the same schema with other bounds for the classic histograms for which `bounds` has some.
+    pub(crate) fn with_bounds<'b>(&self, bounds: impl Fn(&Metric) -> Option<&'b [f64]>) -> Self {
+        let layout = Self::new(self.metrics().map(|metric| {
+            let mut changed = metric.clone();
+            if let MetricKind::ClassicHistogram { bounds: old }
+            | MetricKind::ClassicAndNative { bounds: old, .. } = &mut changed.kind
+                && let Some(new) = bounds(metric)
+            {
+                *old = new.to_vec();
+            }
+            changed
+        }));
+        Self {
+            metrics: layout.metrics,
+            width: layout.width,
+            series: layout.series,
+            ..self.clone()
+        }
+    }
+
     /// Applies the limit on distinct values to the labels of this table: see
     /// [`Limits::max_cardinality_per_label`](crate::Limits).
     #[must_use]

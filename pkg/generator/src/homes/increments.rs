@@ -41,9 +41,18 @@ impl Step<'_> {
         }
         if let Some(increments) = self.entry.as_helper.unconfirmed.front() {
             let ticket = Ticket::Increments(increments.incarnation, increments.sequence);
-            self.send(&home, Kind::Increments(increments.clone()), ticket);
+            let converting = &self.entry.as_helper.converting_home;
+            let increments = match converting.is_some() && *converting == self.incarnation(&home) {
+                true => increments.clone(),
+                false => self.for_any_version(increments.clone()),
+            };
+            self.send(&home, Kind::Increments(increments), ticket);
             self.entry.as_helper.is_sending = true;
         }
+    }
+
+    fn incarnation(&self, id: &Arc<str>) -> Option<(Arc<str>, u64)> {
+        Some((Arc::clone(id), self.view.member(id)?.incarnation))
     }
 
     /// Returns the generator that is most likely the home, unless it is this one.
@@ -80,6 +89,7 @@ impl Step<'_> {
                 sequence: self.state.next_sequence(),
                 spans,
                 registry,
+                ..Increments::default()
             });
         } else {
             self.entry.as_helper.waiting_since = None;
@@ -94,6 +104,7 @@ impl Step<'_> {
         answer: &HomeAnswer,
     ) {
         let is_from_first = self.entry.order.first() == Some(by);
+        let converting_home = self.incarnation(by).filter(|_| answer.converts_buckets);
         let helper = &mut self.entry.as_helper;
         if helper
             .unconfirmed
@@ -104,6 +115,7 @@ impl Step<'_> {
             return;
         }
         helper.is_sending = false;
+        helper.converting_home = converting_home;
         if answer.outcome() == HomeOutcome::Accepted {
             helper.unconfirmed.pop_front();
             helper.home = Some(Arc::clone(by));
@@ -121,7 +133,10 @@ impl Step<'_> {
     pub(super) fn answer_increments(&mut self, increments: &Increments) -> HomeAnswer {
         if let Some(home) = self.home() {
             self.apply_increments(&home, increments);
-            return answer(HomeOutcome::Accepted, self.highest_term());
+            return HomeAnswer {
+                converts_buckets: true,
+                ..answer(HomeOutcome::Accepted, self.highest_term())
+            };
         }
         self.start_as_invited();
         HomeAnswer {
@@ -144,7 +159,12 @@ impl Step<'_> {
             sequence,
             spans,
             registry,
+            original_registry,
         } = increments;
+        let registry = match original_registry.is_empty() {
+            true => registry,
+            false => original_registry,
+        };
         let applied = &mut self.entry.as_home.applied;
         let is_of_source =
             |it: &AppliedIncrements| it.source == *source && it.incarnation == *incarnation;
@@ -170,8 +190,8 @@ impl Step<'_> {
                 if let Some(suppressed) = self.state.rejection_log.admit() {
                     tracing::warn!(
                         %tenant, helper = source, series, suppressed,
-                        "a helper has other metrics or histogram buckets than this generator; their counts are \
-                         lost until both have the same settings for the tenant"
+                        "a helper has other metrics than this generator, or unrelated histogram buckets; their \
+                         counts are lost until both have the same settings for the tenant"
                     );
                 }
             }

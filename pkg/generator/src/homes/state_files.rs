@@ -147,10 +147,11 @@ impl Step<'_> {
         self.take_increments();
         // The copy of another home would be outdated at the next start.
         let own = self.entry.copy.take().filter(|copy| copy.source.is_none());
+        let increments = std::mem::take(&mut self.entry.as_helper.unconfirmed).into_iter();
         let saved = SavedHome {
             tenant: self.tenant.to_string(),
             state: own.map(|copy| copy.state),
-            increments: std::mem::take(&mut self.entry.as_helper.unconfirmed).into(),
+            increments: increments.map(|it| self.for_any_version(it)).collect(),
         };
         let waiting = self.instance.as_ref().map(|it| it.waiting_spans());
         let waiting = waiting.filter(|it| !it.is_empty());

@@ -323,6 +323,8 @@ impl Step<'_> {
         // Its probes are outdated: the sender is about to become the home.
         self.entry.as_helper.attempt = None;
         self.entry.as_helper.home = Some(Arc::clone(sender));
+        // The sender may have restarted with an earlier version, before gossip says so.
+        self.entry.as_helper.converting_home = None;
         self.entry
             .invitation_pause
             .set(self.now + INVITATION_INTERVAL);

@@ -101,6 +101,8 @@ pub(super) struct AsHome {
 pub(super) struct AsHelper {
     /// The generator that was the home when this one last heard of it.
     pub(super) home: Option<Arc<str>>,
+    /// The id and incarnation of the home, if it has answered that it converts buckets.
+    pub(super) converting_home: Option<(Arc<str>, u64)>,
     /// Increments that no home has confirmed, oldest first.
     pub(super) unconfirmed: VecDeque<Increments>,
     pub(super) is_sending: bool,

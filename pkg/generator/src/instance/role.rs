@@ -178,7 +178,8 @@ impl Role<'_> {
     ///
     /// [`RestoreError`].
     pub(crate) fn registry_of(self, snapshot: &[u8]) -> Result<Arc<Registry>, RestoreError> {
-        let (registry, _) = self.restore_within(snapshot, Limits::default(), 1)?;
+        // With the tenant's limits, postponed buckets stay postponed.
+        let (registry, _) = self.restore_within(snapshot, limits(&self.0.config()), 1)?;
         // The settings give the tables their help texts.
         let now_ms = self.0.clock.unix_millis();
         Ok(self.0.aggregator().with_registry(registry, now_ms).registry)

@@ -66,6 +66,7 @@ pub(super) struct Status {
     collected_ms: AtomicI64,
     overflowed: Warning,
     without_processors: Warning,
+    postponed_buckets: LogThrottle,
     late: Warning,
     without_time: Warning,
     /// The last arrival of a span outside the slack, and of one without a time, in milliseconds since
@@ -128,6 +129,7 @@ impl Status {
             collected_ms: AtomicI64::new(0),
             overflowed: warning(),
             without_processors: warning(),
+            postponed_buckets: LogThrottle::new(LOG_INTERVAL),
             late: warning(),
             without_time: warning(),
             late_ms: AtomicI64::new(0),
@@ -176,6 +178,14 @@ impl Status {
                 max_active_entities = limits.max_active_entities,
                 "tenant has reached its series limit, spans are counted in overflow series; the limit \
                  applies to all generators together, and `spanmillctl cardinality` shows the cause"
+            );
+        }
+        if !aggregator.tables.postponed.is_empty() && self.postponed_buckets.admit().is_some() {
+            tracing::warn!(
+                %tenant,
+                max_active_series = limits(&aggregator.config).max_active_series,
+                "tenant keeps its previous histogram buckets, because the new ones would exceed its series \
+                 limit; raise max_active_series, or set fewer histogram_buckets"
             );
         }
         let spans = metrics.discarded_for(DiscardReason::NoProcessors);

@@ -94,6 +94,8 @@ pub struct HomeAnswer {
     pub home: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "5")]
     pub published: ::core::option::Option<StateVersion>,
+    #[prost(bool, tag = "6")]
+    pub converts_buckets: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateVersion {
@@ -145,6 +147,8 @@ pub struct Increments {
     pub spans: u64,
     #[prost(bytes = "bytes", tag = "5")]
     pub registry: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub original_registry: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SavedHome {
