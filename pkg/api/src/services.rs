@@ -117,6 +117,57 @@ pub struct RequestStats {
     pub p95_seconds: Option<f64>,
     /// The duration that 99 % of requests do not exceed.
     pub p99_seconds: Option<f64>,
+    /// The quantiles that are above the highest bound of the histogram. Their value is that bound:
+    /// show "more than" it.
+    #[serde(default)]
+    pub above_highest_bound: AboveHighestBound,
+}
+
+/// Whether each quantile is above the highest bound of its histogram.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AboveHighestBound {
+    /// The median.
+    pub p50: bool,
+    /// The 95th percentile.
+    pub p95: bool,
+    /// The 99th percentile.
+    pub p99: bool,
+}
+
+/// What a histogram says about a quantile, in seconds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Quantile {
+    /// It is in the lowest bucket, which has this bound.
+    Below(f64),
+    /// It is interpolated between two bounds.
+    About(f64),
+    /// It is above the highest bound.
+    Above(f64),
+}
+
+impl RequestStats {
+    /// Returns the median; `None` without requests or without a histogram.
+    pub fn p50(&self) -> Option<Quantile> {
+        Some(self.quantile(self.p50_seconds?, self.above_highest_bound.p50))
+    }
+
+    /// Returns the 95th percentile in the same way.
+    pub fn p95(&self) -> Option<Quantile> {
+        Some(self.quantile(self.p95_seconds?, self.above_highest_bound.p95))
+    }
+
+    /// Returns the 99th percentile in the same way.
+    pub fn p99(&self) -> Option<Quantile> {
+        Some(self.quantile(self.p99_seconds?, self.above_highest_bound.p99))
+    }
+
+    fn quantile(&self, seconds: f64, is_above: bool) -> Quantile {
+        match self.lowest_bound_seconds {
+            _ if is_above => Quantile::Above(seconds),
+            Some(bound) if seconds <= bound => Quantile::Below(bound),
+            _ => Quantile::About(seconds),
+        }
+    }
 }
 
 /// Values at regular intervals, oldest first: of the last hour, or since the first value of any
@@ -131,6 +182,9 @@ pub struct RequestHistory {
     pub errors_per_second: Vec<Option<f64>>,
     /// The duration that 95 % of requests did not exceed, in seconds.
     pub p95_seconds: Vec<Option<f64>>,
+    /// Whether that duration was above the highest bound of the histogram, and so above the value.
+    #[serde(default)]
+    pub p95_above_highest_bound: Vec<bool>,
 }
 
 /// Calls from one service to another.

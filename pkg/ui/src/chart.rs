@@ -5,9 +5,10 @@
 
 use std::fmt::Write as _;
 
+use api::services::RequestHistory;
 use maud::{Markup, html};
 
-use crate::format::period;
+use crate::format::{duration, more_than, period};
 
 /// The maximum number of points of a sparkline; neighbors are averaged.
 const SPARKLINE_POINTS: usize = 60;
@@ -19,6 +20,8 @@ const HEIGHT: f64 = 100.0;
 pub struct Chart<'a> {
     /// Values at regular intervals, oldest first; none where there is no data.
     pub values: &'a [Option<f64>],
+    /// Whether the real value at the same index is higher by an unknown amount. Empty if none is.
+    pub exceeded: &'a [bool],
     /// Seconds between two values.
     pub step_seconds: f64,
     /// When the last value was collected, in milliseconds since the Unix epoch.
@@ -31,11 +34,27 @@ pub struct Chart<'a> {
 
 /// Renders a line without axes, for a table. Screen readers hear its range.
 pub fn sparkline(values: &[Option<f64>], format: fn(f64) -> String) -> Markup {
-    let values = averaged(values, SPARKLINE_POINTS);
+    marked_sparkline(values, &[], format)
+}
+
+/// Does the same for the 95th percentile of durations.
+pub fn p95_sparkline(history: &RequestHistory) -> Markup {
+    let exceeded = &history.p95_above_highest_bound;
+    marked_sparkline(&history.p95_seconds, exceeded, duration)
+}
+
+fn marked_sparkline(
+    values: &[Option<f64>],
+    exceeded: &[bool],
+    format: fn(f64) -> String,
+) -> Markup {
+    let size = values.len().div_ceil(SPARKLINE_POINTS).max(1);
+    let values = averaged(values, size);
+    let exceeded: Vec<_> = exceeded.chunks(size).map(|it| it.contains(&true)).collect();
     let top = highest(&values);
     html! {
         svg.spark.zero[top <= 0.0] viewBox=(view_box(values.len())) preserveAspectRatio="none" role="img"
-            aria-label=(range(&values, format)) {
+            aria-label=(range(&values, &exceeded, format)) {
             path.line d=(line(&values, top)) {}
         }
     }
@@ -56,9 +75,10 @@ impl Chart<'_> {
                     span { "0" }
                 }
                 svg viewBox=(view_box(self.values.len())) preserveAspectRatio="none" role="img"
-                    aria-label={ (self.title) ". " (range(self.values, self.format)) } {
+                    aria-label={ (self.title) ". " (range(self.values, self.exceeded, self.format)) } {
                     path.grid d={ "M0 0H" (last_x(self.values.len())) "M0 50H" (last_x(self.values.len())) } {}
                     path.area d=(area) {}
+                    @if self.exceeded.contains(&true) { path.exceeded d=(self.rays(top)) {} }
                     path.line d=(line) {}
                 }
                 div.x aria-hidden="true" {
@@ -72,11 +92,39 @@ impl Chart<'_> {
 
     /// Each value as text, for the script.
     fn labels(&self) -> String {
-        let labels = self.values.iter();
-        let labels: Vec<_> = labels
-            .map(|value| value.map_or_else(String::new, self.format))
-            .collect();
+        let label = |point: Option<Point>| point.map(|point| text(point, self.format));
+        let labels = points(self.values, self.exceeded).map(label);
+        let labels: Vec<_> = labels.map(Option::unwrap_or_default).collect();
         labels.join("|")
+    }
+
+    /// Returns the path of lines from each exceeded value to the top of the chart.
+    fn rays(&self, top: f64) -> String {
+        let mut path = String::new();
+        for (x, point) in points(self.values, self.exceeded).enumerate() {
+            if let Some((value, true)) = point {
+                let _ = write!(path, "M{x} {}V-3", y(value, top));
+            }
+        }
+        path
+    }
+}
+
+/// A value, and whether the real one is higher.
+type Point = (f64, bool);
+
+fn points<'a>(
+    values: &'a [Option<f64>],
+    exceeded: &'a [bool],
+) -> impl Iterator<Item = Option<Point>> + Clone + 'a {
+    let values = values.iter().enumerate();
+    values.map(|(at, value)| Some(((*value)?, exceeded.get(at) == Some(&true))))
+}
+
+fn text((value, is_exceeded): Point, format: fn(f64) -> String) -> String {
+    match is_exceeded {
+        true => more_than(&format(value)),
+        false => format(value),
     }
 }
 
@@ -92,8 +140,8 @@ pub fn bar(share: f64, class: &str) -> Markup {
     }
 }
 
-fn averaged(values: &[Option<f64>], points: usize) -> Vec<Option<f64>> {
-    let size = values.len().div_ceil(points).max(1);
+/// Returns the mean of each `size` neighbors.
+fn averaged(values: &[Option<f64>], size: usize) -> Vec<Option<f64>> {
     let average = |chunk: &[Option<f64>]| {
         let known = chunk.iter().flatten();
         let count = known.clone().count();
@@ -169,19 +217,19 @@ fn area(values: &[Option<f64>], top: f64) -> String {
 }
 
 /// The range of values in words.
-fn range(values: &[Option<f64>], format: fn(f64) -> String) -> String {
-    let lowest = values.iter().flatten().copied().reduce(f64::min);
-    match lowest {
-        None => "No data".to_owned(),
-        Some(lowest) => {
-            let last = values.iter().rev().flatten().next().copied();
-            format!(
-                "From {} to {}, last {}",
-                format(lowest),
-                format(highest(values)),
-                format(last.unwrap_or(lowest)),
-            )
+fn range(values: &[Option<f64>], exceeded: &[bool], format: fn(f64) -> String) -> String {
+    let known = points(values, exceeded).flatten();
+    let order = |a: &Point, b: &Point| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1));
+    let ends = [
+        known.clone().min_by(order),
+        known.clone().max_by(order),
+        known.last(),
+    ];
+    match ends.map(|point| point.map(|point| text(point, format))) {
+        [Some(lowest), Some(highest), Some(last)] => {
+            format!("From {lowest} to {highest}, last {last}")
         }
+        _ => "No data".to_owned(),
     }
 }
 
@@ -221,6 +269,28 @@ mod tests {
             empty.contains("No data") && !empty.contains("NaN"),
             "{empty}"
         );
+    }
+
+    #[test]
+    fn values_above_the_highest_bound_are_marked() {
+        let history = RequestHistory {
+            p95_seconds: vec![Some(1.0), None, Some(16.0), Some(16.0)],
+            p95_above_highest_bound: vec![false, false, true, false],
+            ..RequestHistory::default()
+        };
+        let chart = Chart {
+            values: &history.p95_seconds,
+            exceeded: &history.p95_above_highest_bound,
+            step_seconds: 60.0,
+            until_ms: None,
+            title: "p95",
+            format: duration,
+        };
+        assert_eq!(chart.labels(), "1 s||> 16 s|16 s");
+        assert_eq!(chart.rays(20.0), "M2 20V-3");
+        for svg in [chart.render(), p95_sparkline(&history)].map(Markup::into_string) {
+            assert!(svg.contains("From 1 s to &gt; 16 s, last 16 s"), "{svg}");
+        }
     }
 
     #[test]

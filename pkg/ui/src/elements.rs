@@ -119,9 +119,9 @@ pub(crate) fn request_heads() -> Markup {
 /// Renders the cells of the last three of these columns.
 pub(crate) fn quantile_cells(requests: &RequestStats) -> Markup {
     html! {
-        td.number data-head="p50" { (quantile(requests, requests.p50_seconds)) }
-        td.number data-head="p95" { (quantile(requests, requests.p95_seconds)) }
-        td.number data-head="p99" { (quantile(requests, requests.p99_seconds)) }
+        td.number data-head="p50" { (quantile(requests.p50())) }
+        td.number data-head="p95" { (quantile(requests.p95())) }
+        td.number data-head="p99" { (quantile(requests.p99())) }
     }
 }
 

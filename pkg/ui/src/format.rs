@@ -1,6 +1,6 @@
 //! Formats numbers for people.
 
-use api::services::RequestStats;
+use api::services::{Quantile, RequestStats};
 
 /// Formats a rate with its unit, such as `12.3/s` or `4.5k/s`.
 pub fn rate(per_second: f64) -> String {
@@ -85,25 +85,28 @@ pub fn duration_or_dash(seconds: Option<f64>) -> String {
     seconds.map_or_else(|| "–".to_owned(), duration)
 }
 
-/// Formats a quantile of the durations of requests, or a dash if there is none. In the lowest
-/// bucket of the histogram only the bound of the bucket is known, as in `< 100 ms`.
-pub fn quantile(requests: &RequestStats, quantile: Option<f64>) -> String {
-    match (quantile, requests.lowest_bound_seconds) {
-        (Some(seconds), Some(bound)) if seconds <= bound => format!("< {}", duration(bound)),
-        _ => duration_or_dash(quantile),
+/// Formats a quantile of the durations of requests, or a dash if there is none. At both ends of the
+/// histogram only a bound is known, as in `< 2 ms` and `> 12.8 s`.
+pub fn quantile(quantile: Option<Quantile>) -> String {
+    match quantile {
+        None => duration_or_dash(None),
+        Some(Quantile::Below(bound)) => format!("< {}", duration(bound)),
+        Some(Quantile::About(seconds)) => duration(seconds),
+        Some(Quantile::Above(bound)) => more_than(&duration(bound)),
     }
+}
+
+/// Marks a formatted value as a lower bound of the real one.
+pub fn more_than(value: &str) -> String {
+    format!("> {value}")
 }
 
 /// Formats the typical duration of requests: the 95th percentile or, if the histogram is too coarse
 /// for it, the mean, such as `avg 3.2 ms`.
 pub fn latency(requests: &RequestStats) -> Option<String> {
-    let p95 = requests.p95_seconds?;
-    let is_known = requests
-        .lowest_bound_seconds
-        .is_none_or(|bound| p95 > bound);
-    match requests.mean_seconds {
-        Some(mean) if !is_known => Some(format!("avg {}", duration(mean))),
-        _ => Some(duration(p95)),
+    match (requests.p95()?, requests.mean_seconds) {
+        (Quantile::Below(_), Some(mean)) => Some(format!("avg {}", duration(mean))),
+        (p95, _) => Some(quantile(Some(p95))),
     }
 }
 
@@ -160,11 +163,24 @@ mod tests {
             lowest_bound_seconds: Some(0.1),
             ..RequestStats::default()
         };
-        assert_eq!(quantile(&requests, requests.p95_seconds), "< 100 ms");
+        assert_eq!(quantile(requests.p95()), "< 100 ms");
         assert_eq!(latency(&requests).as_deref(), Some("avg 3.2 ms"));
         requests.p95_seconds = Some(0.15);
-        assert_eq!(quantile(&requests, requests.p95_seconds), "150 ms");
+        assert_eq!(quantile(requests.p95()), "150 ms");
         assert_eq!(latency(&requests).as_deref(), Some("150 ms"));
         assert_eq!(latency(&RequestStats::default()), None);
+    }
+
+    #[test]
+    fn quantile_above_the_only_bound_is_not_below_it() {
+        let mut requests = RequestStats {
+            mean_seconds: Some(60.0),
+            p95_seconds: Some(0.1),
+            lowest_bound_seconds: Some(0.1),
+            ..RequestStats::default()
+        };
+        requests.above_highest_bound.p95 = true;
+        assert_eq!(quantile(requests.p95()), "> 100 ms");
+        assert_eq!(latency(&requests).as_deref(), Some("> 100 ms"));
     }
 }

@@ -1,5 +1,7 @@
 //! One service: its endpoints, callers, callees, instances, traces and queries.
 
+use std::iter;
+
 use api::services::{
     EdgeSummary, EndpointSummary, NodeKind, PromqlQuery, RequestStats, ServiceResponse,
     TraceSummary, Unconnected,
@@ -59,11 +61,15 @@ pub fn page(frame: &Frame, response: &ServiceResponse) -> String {
 
 fn charts(response: &ServiceResponse) -> Markup {
     let (requests, history) = (&response.service.requests, &response.service.history);
+    let p95_exceeded = history.p95_above_highest_bound.iter().copied();
+    let p95_exceeded = p95_exceeded.chain(iter::repeat(false)).take(history.p95_seconds.len());
+    let p95_exceeded: Vec<_> = p95_exceeded.chain([requests.above_highest_bound.p95]).collect();
     let chart = |title, values: &[Option<f64>], current, format, now: &Markup| {
         // Append the current value, so that the line ends at the number shown above the chart.
         let values: Vec<_> = values.iter().copied().chain([current]).collect();
         let chart = Chart {
             values: &values,
+            exceeded: if title == PromqlQuery::P95 { &p95_exceeded } else { &[] },
             step_seconds: history.step_seconds,
             until_ms: response.until_ms,
             title,
@@ -98,9 +104,9 @@ fn charts(response: &ServiceResponse) -> Markup {
             span { (percent(errors)) " of requests" }
         }))
         (chart(PromqlQuery::P95, &history.p95_seconds, requests.p95_seconds, duration, &html! {
-            strong { (quantile(requests, requests.p95_seconds)) }
-            span { "p50 " (quantile(requests, requests.p50_seconds)) }
-            span { "p99 " (quantile(requests, requests.p99_seconds)) }
+            strong { (quantile(requests.p95())) }
+            span { "p50 " (quantile(requests.p50())) }
+            span { "p99 " (quantile(requests.p99())) }
         }))
         @if let Some(until) = response.until_ms {
             p.dim.wide {

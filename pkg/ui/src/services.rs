@@ -3,9 +3,9 @@
 use api::services::{ServiceSummary, ServicesResponse};
 use maud::{Markup, html};
 
-use crate::chart::sparkline;
+use crate::chart::{p95_sparkline, sparkline};
 use crate::elements::{Column, kind, name, name_filter, partial_notice, time_notices, time_of_day};
-use crate::format::{counted, duration, error_ratio, percent, period, quantile, rate};
+use crate::format::{counted, error_ratio, percent, period, quantile, rate};
 use crate::frame::{Frame, Page};
 use crate::health::Health;
 use crate::map;
@@ -100,11 +100,11 @@ fn row(frame: &Frame, service: &ServiceSummary, period_seconds: f64) -> Markup {
                 (sparkline(&history.errors_per_second, rate)) span class=[errors] { (percent(error_ratio(requests))) }
             }
             td.number data-head="p95" {
-                (sparkline(&history.p95_seconds, duration))
-                span { (quantile(requests, requests.p95_seconds)) }
+                (p95_sparkline(history))
+                span { (quantile(requests.p95())) }
             }
-            td.number data-head="p50" { (quantile(requests, requests.p50_seconds)) }
-            td.number data-head="p99" { (quantile(requests, requests.p99_seconds)) }
+            td.number data-head="p50" { (quantile(requests.p50())) }
+            td.number data-head="p99" { (quantile(requests.p99())) }
         }
     }
 }

@@ -94,6 +94,12 @@ impl Distribution {
         }
         value
     }
+
+    /// Returns whether a quantile is in the bucket `+Inf`. Then its estimate is only a lower bound.
+    pub(crate) fn is_above_highest_bound(&self, quantile: f64) -> bool {
+        let finite = self.buckets.iter().filter(|bucket| bucket.1.is_finite());
+        finite.map(|bucket| bucket.2).sum::<f64>() < quantile * self.count()
+    }
 }
 
 /// Returns the finite upper bounds of a classic histogram in the window, in ascending order.

@@ -223,7 +223,12 @@ impl<'a> GroupComparison<'a> {
     fn add_total(&mut self, name: &str, sides: [&Increases; 2]) {
         let [a, b] = sides.map(|side| Some(total(side.values()).whole));
         let name = name.to_owned();
-        self.totals.push(Row { name, a, b });
+        self.totals.push(Row {
+            name,
+            a,
+            b,
+            ..Row::default()
+        });
     }
 
     /// Compares the series that are active on at least one side.
@@ -247,6 +252,7 @@ impl<'a> GroupComparison<'a> {
                     name: series_name(key),
                     a: a.map(|increase| increase.whole),
                     b: b.map(|increase| increase.whole),
+                    ..Row::default()
                 }),
             }
         }

@@ -47,6 +47,7 @@ pub(super) async fn compare(
         name: (*name).clone(),
         a: a.get(*name).copied(),
         b: b.get(*name).copied(),
+        ..Row::default()
     });
     let is_equal = |row: &Row| {
         row.a

@@ -26,11 +26,13 @@ pub(super) enum Outcome {
 }
 
 /// The values of both sides. `None` stands for a missing series.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Row {
     pub(super) name: String,
     pub(super) a: Option<f64>,
     pub(super) b: Option<f64>,
+    /// Whether the value of each side is only a lower bound.
+    pub(super) are_exceeded: [bool; 2],
 }
 
 impl Report {
@@ -134,6 +136,7 @@ impl Row {
         match (self.a, self.b) {
             (Some(_), None) => "only in A".to_owned(),
             (None, Some(_)) => "only in B".to_owned(),
+            _ if self.are_exceeded.contains(&true) => String::new(),
             (Some(a), Some(b)) if a == b => "0%".to_owned(),
             (Some(a), Some(b)) if ((b - a) / a).is_finite() => {
                 format!("{:+.1}%", (b - a) / a.abs() * 100.0)
@@ -160,10 +163,14 @@ pub(super) fn number(value: f64) -> String {
 }
 
 fn rows_text(rows: &[Row], head: &str) -> String {
-    let cell = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), number);
+    let cell = |value: Option<f64>, is_exceeded: bool| match value {
+        None => "-".to_owned(),
+        Some(bound) if is_exceeded => format!(">{}", number(bound)),
+        Some(value) => number(value),
+    };
     Table::of(rows)
-        .right("A", |row| cell(row.a))
-        .right("B", |row| cell(row.b))
+        .right("A", |row| cell(row.a, row.are_exceeded[0]))
+        .right("B", |row| cell(row.b, row.are_exceeded[1]))
         .right("CHANGE", Row::change)
         .left(head, |row| &row.name)
         .text()
@@ -174,11 +181,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn quantile_above_the_highest_bound_has_no_change() {
+        let row = Row {
+            name: "p99".to_owned(),
+            a: Some(12.8),
+            b: Some(60.0),
+            are_exceeded: [true, false],
+        };
+        let want = "    A   B  CHANGE  SERIES\n>12.8  60          p99\n";
+        assert_eq!(rows_text(&[row], "SERIES"), want);
+    }
+
+    #[test]
     fn largest_differences_come_first() {
         let row = |name: &str, a, b| Row {
             name: name.to_owned(),
             a,
             b,
+            ..Row::default()
         };
         let mut report = Report::new(2);
         let rows = vec![

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use api::services::RequestStats;
+use api::services::{AboveHighestBound, RequestStats};
 
 use super::Kinds;
 use crate::compare::Distribution;
@@ -171,6 +171,11 @@ impl Red {
             p50_seconds: quantile(0.5),
             p95_seconds: quantile(0.95),
             p99_seconds: quantile(0.99),
+            above_highest_bound: AboveHighestBound {
+                p50: durations.is_above_highest_bound(0.5),
+                p95: durations.is_above_highest_bound(0.95),
+                p99: durations.is_above_highest_bound(0.99),
+            },
         }
     }
 }

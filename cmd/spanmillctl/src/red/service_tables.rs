@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use api::services::{
-    EdgeSummary, EndpointSummary, NodeKind, RequestStats, ServiceResponse, ServiceSummary,
+    EdgeSummary, EndpointSummary, NodeKind, Quantile, RequestStats, ServiceResponse, ServiceSummary,
     ServicesResponse, Unconnected,
 };
 use api::tenants::MissingNode;
@@ -230,9 +230,9 @@ fn table(rows: &[Row], [all, failed]: [&str; 2], decimals: usize) -> String {
         .right(failed, cell(|it| number(it.errors_per_second)))
         .right("ERRORS", cell(error_share))
         .right("MEAN", cell(mean))
-        .right("P50", cell(|it| quantile(it, it.p50_seconds)))
-        .right("P95", cell(|it| quantile(it, it.p95_seconds)))
-        .right("P99", cell(|it| quantile(it, it.p99_seconds)))
+        .right("P50", cell(|it| quantile(it.p50())))
+        .right("P95", cell(|it| quantile(it.p95())))
+        .right("P99", cell(|it| quantile(it.p99())))
         .text()
 }
 
@@ -244,12 +244,12 @@ fn error_share(requests: RequestStats) -> String {
     }
 }
 
-fn quantile(requests: RequestStats, seconds: Option<f64>) -> String {
-    match (seconds, requests.lowest_bound_seconds) {
-        (None, _) => "-".to_owned(),
-        // The lowest bucket says nothing about where below its bound the quantile is.
-        (Some(seconds), Some(bound)) if seconds <= bound => format!("<{}", duration(bound)),
-        (Some(seconds), _) => duration(seconds),
+fn quantile(quantile: Option<Quantile>) -> String {
+    match quantile {
+        None => "-".to_owned(),
+        Some(Quantile::Below(bound)) => format!("<{}", duration(bound)),
+        Some(Quantile::About(seconds)) => duration(seconds),
+        Some(Quantile::Above(bound)) => format!(">{}", duration(bound)),
     }
 }
 

@@ -41,6 +41,7 @@ impl LastHour {
             per_second: requests.per_second as f32,
             errors_per_second: requests.errors_per_second as f32,
             p95_seconds: requests.durations.quantile(0.95).map(|p95| p95 as f32),
+            is_p95_above: requests.durations.is_above_highest_bound(0.95),
         };
         let last = until_ms.div_euclid(MINUTE_MS);
         let first = (since_ms.div_euclid(MINUTE_MS) + 1).min(last);

@@ -97,6 +97,9 @@ pub struct MinuteActivity {
     pub errors_per_second: f32,
     /// The 95th percentile of durations in seconds, if there were requests.
     pub p95_seconds: Option<f32>,
+    /// Whether it was above the highest bound of the histogram. Nodes of earlier versions do not send this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_p95_above: bool,
 }
 
 /// Calls from one service to another.
@@ -258,6 +261,12 @@ impl Durations {
         }
         Some(lower)
     }
+
+    /// Returns whether a quantile is above the highest finite bound.
+    pub fn is_above_highest_bound(&self, quantile: f64) -> bool {
+        let total = self.count();
+        total - self.above < quantile * total
+    }
 }
 
 impl Requests {
@@ -348,6 +357,7 @@ impl MinuteActivity {
             }
             (own, others) => own.or(others),
         };
+        self.is_p95_above |= other.is_p95_above;
         self.per_second = total;
         self.errors_per_second += other.errors_per_second;
     }

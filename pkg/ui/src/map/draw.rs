@@ -125,7 +125,7 @@ fn node(frame: &Frame, node: &Node<'_>, corner: Point, is_affected: bool) -> Mar
             }
             @match (node.health, node.slowdown) {
                 (Health::Fine | Health::SomeErrors, Some(slowdown)) => {
-                    (badge("slow", &format!("{}× slower", slowdown.round())))
+                    (badge("slow", &format!("{}× slower", node.factor(slowdown))))
                 }
                 (Health::Fine, None) => {}
                 _ => (badge("errors", &errors(&node.requests))),
@@ -280,7 +280,7 @@ fn node_text(node: &Node<'_>) -> String {
     }
     if let Some(slowdown) = node.slowdown {
         // Writing to a string does not fail.
-        let _ = write!(text, ", {} times slower than usual", slowdown.round());
+        let _ = write!(text, ", {} times slower than usual", node.factor(slowdown));
     }
     text
 }
@@ -294,7 +294,7 @@ fn requests_text(requests: &RequestStats) -> String {
     // Writing to a string does not fail.
     let _ = write!(text, ", {} failed", percent(error_ratio(requests)));
     if requests.p95_seconds.is_some() {
-        let p95 = quantile(requests, requests.p95_seconds);
+        let p95 = quantile(requests.p95());
         let _ = write!(text, ", 95th percentile {p95}");
     }
     text

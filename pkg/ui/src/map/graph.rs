@@ -8,6 +8,7 @@ use api::services::{
 };
 use telemetry::Expected as _;
 
+use crate::format::more_than;
 use crate::format::error_ratio;
 use crate::health::Health;
 
@@ -197,6 +198,14 @@ impl<'a> Node<'a> {
             history: Some(&service.history),
             health: Health::of(&service.requests, period_seconds),
             slowdown: slowdown(service, period_seconds),
+        }
+    }
+
+    /// Formats a slowdown as a whole number. Above the highest bound of the histogram it is a minimum.
+    pub(super) fn factor(&self, slowdown: f64) -> String {
+        match self.requests.above_highest_bound.p95 {
+            true => more_than(&slowdown.floor().to_string()),
+            false => slowdown.round().to_string(),
         }
     }
 }

@@ -7,9 +7,9 @@ use maud::{Markup, html};
 use super::MANY;
 use super::draw::why_unconnected;
 use super::graph::{Graph, Node};
-use crate::chart::sparkline;
+use crate::chart::{p95_sparkline, sparkline};
 use crate::elements::{kind_text, quantile_cells, request_heads, shown};
-use crate::format::{duration, error_ratio, percent, rate};
+use crate::format::{error_ratio, percent, rate};
 use crate::frame::{Frame, SpanAccess};
 use crate::health::Health;
 use crate::prepared_queries::{self, errors_of, slow_requests_of};
@@ -105,7 +105,7 @@ fn last_hour(node: &Node<'_>, is_large: bool) -> Markup {
         @if node.health == Health::Failing {
             span.errors { (sparkline(&history.errors_per_second, rate)) } "errors"
         } @else if node.slowdown.is_some() {
-            (sparkline(&history.p95_seconds, duration)) "p95"
+            (p95_sparkline(history)) "p95"
         } @else if !is_large && !history.per_second.is_empty() {
             (sparkline(&history.per_second, rate)) "requests"
         }

@@ -140,6 +140,7 @@ impl GroupComparison<'_> {
                         name: format!("{name} of {}", series_name(key)),
                         a: Some(a.quantile(q)),
                         b: Some(b.quantile(q) * factor),
+                        are_exceeded: [a, *b].map(|side| side.is_above_highest_bound(q)),
                     });
                 }
             }

@@ -26,6 +26,7 @@ fn requests(per_second: f64, errors: f64, p50: f64) -> RequestStats {
         p50_seconds: Some(p50),
         p95_seconds: Some(p50 * 4.0),
         p99_seconds: Some(p50 * 50.0),
+        ..RequestStats::default()
     }
 }
 
@@ -229,4 +230,13 @@ fn scraped_rates_and_totals_say_what_they_are() {
         cart            40       0   0.00%       -         -       -       -\n\
         (no requests in the last 5s: these are totals since the start, from one node)\n";
     assert_eq!(totals(&scraped(), "no requests in the last 5s"), want);
+}
+
+#[test]
+fn quantile_above_the_highest_bound_is_shown_as_more_than_it() {
+    // Exactly 95 of 100 requests are within the highest bound.
+    let text = SCRAPE.replace("le=\"2.048\"} 100", "le=\"2.048\"} 95");
+    let scrape = Scrape::read(&text, Kinds::Served).unwrap();
+    let table = totals(&Services::between(&Scrape::default(), &scrape), "");
+    assert!(table.contains("<64.0 ms  2.05 s  >2.05 s\n"), "{table}");
 }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use api::services::{
-    EdgeSummary, EndpointSummary, InstanceSummary, NodeKind, PromqlQuery, RequestHistory,
+    AboveHighestBound, EdgeSummary, EndpointSummary, InstanceSummary, NodeKind, PromqlQuery, RequestHistory,
     RequestStats, ServiceResponse, ServiceSummary, ServicesResponse, TimeRejections, TraceSummary,
     Unconnected,
 };
@@ -180,6 +180,7 @@ fn edge(edge: &EdgeActivity) -> EdgeSummary {
 }
 
 fn requests(requests: &Requests) -> RequestStats {
+    let is_above = |quantile| requests.durations.is_above_highest_bound(quantile);
     RequestStats {
         per_second: requests.per_second,
         errors_per_second: requests.errors_per_second,
@@ -188,6 +189,11 @@ fn requests(requests: &Requests) -> RequestStats {
         p50_seconds: requests.durations.quantile(0.5),
         p95_seconds: requests.durations.quantile(0.95),
         p99_seconds: requests.durations.quantile(0.99),
+        above_highest_bound: AboveHighestBound {
+            p50: is_above(0.5),
+            p95: is_above(0.95),
+            p99: is_above(0.99),
+        },
     }
 }
 
@@ -198,11 +204,13 @@ fn history(minutes: &[Option<MinuteActivity>], recorded: usize) -> RequestHistor
         let values = minutes.iter().map(|minute| value(minute.as_ref()?));
         values.map(|value| value.map(f64::from)).collect()
     };
+    let is_above = |minute: &Option<MinuteActivity>| minute.is_some_and(|it| it.is_p95_above);
     RequestHistory {
         step_seconds: MINUTE,
         per_second: values(|minute| Some(minute.per_second)),
         errors_per_second: values(|minute| Some(minute.errors_per_second)),
         p95_seconds: values(|minute| minute.p95_seconds),
+        p95_above_highest_bound: minutes.iter().map(is_above).collect(),
     }
 }
 

@@ -153,6 +153,7 @@ async fn request_without_a_tenant_is_rejected_with_several_tenants() {
 fn history_begins_at_the_first_value_of_any_service() {
     let minute = |per_second| {
         Some(generator::MinuteActivity {
+            is_p95_above: false,
             per_second,
             ..generator::MinuteActivity::default()
         })
