@@ -17,8 +17,8 @@ mod input;
 /// in /metrics.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// OTLP in protobuf or JSON, such as a file of the Collector's file exporter. Or one span in JSON,
-    /// with its `resource` as an extra field. `-` reads standard input
+    /// OTLP in protobuf or JSON, such as a file of the Collector's file exporter. Or the JSON of Zipkin or
+    /// Jaeger. Or one span in JSON, with its `resource` as an extra field. `-` reads standard input
     file: PathBuf,
 
     /// The tenant whose settings apply
@@ -50,12 +50,12 @@ pub(crate) struct Args {
 
 /// Runs the command and returns the text to print.
 pub(crate) fn run(args: &Args) -> anyhow::Result<String> {
-    let request = input::read(&args.file)?;
     let options = Options {
         config_file: args.config_file.clone(),
         expand_env: args.expand_env,
         ..Options::default()
     };
+    let request = input::read(&args.file, app::zipkin_options(&options))?;
     let own_settings = match &args.own_settings {
         Some(file) => {
             Some(std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?)

@@ -46,4 +46,4 @@ pub use check::{Report, check, check_text};
 pub use config::{FlagSetting, Options, Target};
 pub use error::StartError;
 pub use run::{Exit, Shown, print_config, run, verify};
-pub use trace_span::{TraceSpanError, trace_span};
+pub use trace_span::{TraceSpanError, trace_span, zipkin_options};

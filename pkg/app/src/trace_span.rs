@@ -1,5 +1,6 @@
 //! Explains which metrics a configuration generates from given spans of a tenant.
 
+use distributor::conversion::zipkin;
 use generator::explain::{ExplainError, ExplainRequest, Explanation, explain};
 use model::TenantId;
 
@@ -46,4 +47,14 @@ pub fn trace_span(
         knows_shared_ids: true,
     };
     Ok(explain(&question)?)
+}
+
+/// Returns the options with which a process with this configuration converts Zipkin's spans. They are the
+/// defaults if the configuration is invalid, which [`trace_span`] reports.
+pub fn zipkin_options(options: &Options) -> zipkin::Options {
+    let receivers = load(options).map(|loaded| loaded.config.distributor.receivers);
+    let receiver = receivers.ok().and_then(|receivers| receivers.zipkin);
+    zipkin::Options {
+        parse_string_tags: receiver.is_some_and(|receiver| receiver.parse_string_tags),
+    }
 }

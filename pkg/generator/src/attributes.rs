@@ -10,8 +10,8 @@ const LENGTHS: usize = 64;
 
 /// The keys by which dimensions name the instrumentation scope, as in
 /// <https://opentelemetry.io/docs/specs/otel/common/mapping-to-non-otlp/#instrumentationscope>.
-const SCOPE_NAME: &str = "otel.scope.name";
-const SCOPE_VERSION: &str = "otel.scope.version";
+pub(crate) const SCOPE_NAME: &str = "otel.scope.name";
+pub(crate) const SCOPE_VERSION: &str = "otel.scope.version";
 
 /// Returns whether a key names the instrumentation scope.
 pub(crate) fn is_of_scope(key: &str) -> bool {

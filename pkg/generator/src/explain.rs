@@ -15,6 +15,7 @@ mod changed_series;
 mod find_example;
 mod request_explainer;
 mod sandbox;
+mod spelling_hints;
 
 pub(crate) use self::find_example::find_example;
 pub use self::request_explainer::explain;

@@ -1,20 +1,24 @@
 //! Reads the input of `spanmillctl trace-span`: OTLP in protobuf, or one or more JSON documents, each
-//! an OTLP request, a trace as Tempo, Grafana or Jaeger return it, or a single span.
+//! an OTLP request, traces as Tempo, Grafana, Jaeger or Zipkin return them, or a single span.
 
 use std::io::Read as _;
 use std::path::Path;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use distributor::conversion::{jaeger, zipkin};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 /// The fields with the spans of a request: OTLP in both spellings, and the API of Tempo.
 const REQUEST_FIELDS: [&str; 3] = ["resourceSpans", "resource_spans", "batches"];
 
-/// The fields in which Tempo and Jaeger return a request.
-const WRAPPERS: [&str; 2] = ["trace", "result"];
+/// The fields in which Tempo and Jaeger return a request, or a list of traces.
+const WRAPPERS: [&str; 3] = ["trace", "result", "data"];
+
+/// Fields that a span of Zipkin can have, and one of OTLP cannot.
+const ZIPKIN_FIELDS: [&str; 3] = ["id", "localEndpoint", "binaryAnnotations"];
 
 /// Requests that a Collector can write to the same file as traces.
 const OTHER_SIGNALS: [&str; 5] = [
@@ -26,7 +30,7 @@ const OTHER_SIGNALS: [&str; 5] = [
 ];
 
 /// Reads a file, or standard input for `-`. Returns its spans as an OTLP request in protobuf.
-pub(super) fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
+pub(super) fn read(file: &Path, options: zipkin::Options) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let read = match file.as_os_str() == "-" {
         true => std::io::stdin().lock().read_to_end(&mut bytes),
@@ -34,11 +38,11 @@ pub(super) fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
     };
     let name = || file.display().to_string();
     read.with_context(name)?;
-    to_protobuf(bytes).with_context(name)
+    to_protobuf(bytes, options).with_context(name)
 }
 
 /// Converts JSON documents to one request in protobuf. Returns protobuf unchanged.
-pub(super) fn to_protobuf(bytes: Vec<u8>) -> anyhow::Result<Vec<u8>> {
+pub(super) fn to_protobuf(bytes: Vec<u8>, options: zipkin::Options) -> anyhow::Result<Vec<u8>> {
     // The first bytes of a protobuf message can also be white space and a bracket.
     if otlp::validate::check(&bytes).is_ok() {
         return Ok(bytes);
@@ -54,7 +58,7 @@ pub(super) fn to_protobuf(bytes: Vec<u8>) -> anyhow::Result<Vec<u8>> {
     let documents = json_documents(&text)?;
     let mut request = Vec::new();
     for (line, document) in &documents {
-        let converted = document_to_protobuf(document);
+        let converted = document_to_protobuf(document, options);
         // Protobuf messages are merged by writing them one after the other.
         request.extend(match documents.len() {
             1 => converted?,
@@ -102,52 +106,75 @@ fn newlines(text: &[u8]) -> usize {
 }
 
 /// Converts a document with traces. Returns an empty request for other telemetry.
-fn document_to_protobuf(json: &RawValue) -> anyhow::Result<Vec<u8>> {
+fn document_to_protobuf(json: &RawValue, options: zipkin::Options) -> anyhow::Result<Vec<u8>> {
     let document: Value = serde_json::from_str(json.get())?;
-    if document.get("resourceSpans").is_some() {
-        return request_to_protobuf(json.get());
+    match document.get("resourceSpans") {
+        // Errors then have their position in the text.
+        Some(_) => request_to_protobuf(json.get()),
+        None => value_to_protobuf(document, options),
     }
-    let mut all = resource_spans(document)?;
-    all.iter_mut().for_each(use_hexadecimal_ids);
-    request_to_protobuf(&json!({ "resourceSpans": all }).to_string())
 }
 
-/// Returns the resources and spans of a document.
-fn resource_spans(document: Value) -> anyhow::Result<Vec<Value>> {
-    let mut fields = match document {
-        Value::Array(documents) => {
-            let each = documents.into_iter().map(resource_spans);
-            return Ok(each.collect::<anyhow::Result<Vec<_>>>()?.concat());
-        }
-        Value::Object(fields) => fields,
-        other => bail!("{other} is not an OTLP request"),
-    };
+/// Converts a request, a trace, a span, or a list of them.
+fn value_to_protobuf(mut value: Value, options: zipkin::Options) -> anyhow::Result<Vec<u8>> {
+    if let Value::Array(parts) = value {
+        let parts = parts.into_iter().filter(|part| !part.is_null());
+        let each = parts.map(|part| value_to_protobuf(part, options));
+        return Ok(each.collect::<anyhow::Result<Vec<_>>>()?.concat());
+    }
+    ensure!(value.is_object(), "{value} is neither a trace nor a span");
     for name in REQUEST_FIELDS {
-        if let Some(Value::Array(spans)) = fields.remove(name) {
-            return Ok(spans);
+        if let Some(spans @ Value::Array(_)) = value.get_mut(name) {
+            return resource_spans_to_protobuf(spans.take());
         }
+    }
+    if let Some(Value::String(message)) = value.pointer("/errors/0/msg")
+        && value.pointer("/data/0").is_none()
+    {
+        bail!("has no trace, but an error of Jaeger: {message:?}");
     }
     for name in WRAPPERS {
-        if let Some(request @ Value::Object(_)) = fields.remove(name) {
-            return resource_spans(request);
+        if let Some(inner @ (Value::Object(_) | Value::Array(_))) = value.get_mut(name) {
+            return value_to_protobuf(inner.take(), options);
         }
     }
-    let has_any = |names: &[&str]| names.iter().any(|name| fields.contains_key(*name));
+    let has_any = |names: &[&str]| names.iter().any(|name| value.get(name).is_some());
     if has_any(&OTHER_SIGNALS) {
         return Ok(Vec::new());
     }
-    ensure!(
-        !has_any(&["data", "traceID"]),
-        "is a trace in Jaeger's own format; get it from /api/v3/traces/TRACE_ID"
-    );
+    if has_any(&["spanID"]) {
+        let trace = json!({"spans": [value]});
+        return jaeger::json_trace(&trace).context("is not a valid span of Jaeger");
+    }
+    if has_any(&["traceID", "processes"]) {
+        return jaeger::json_trace(&value).context("is not a valid trace of Jaeger");
+    }
+    if has_any(&["traceId"]) && has_any(&ZIPKIN_FIELDS) && !has_any(&["spanId"]) {
+        return zipkin_to_protobuf(&value, options);
+    }
     ensure!(
         has_any(&["traceId", "trace_id", "spanId", "span_id"]),
-        "is neither an OTLP request (resourceSpans) nor a span (traceId)"
+        "is neither an OTLP request (resourceSpans), a span of OTLP or Zipkin (traceId), nor a trace of \
+         Jaeger (traceID)"
     );
-    Ok(vec![json!({
-        "resource": fields.get("resource"),
-        "scopeSpans": [{"spans": [fields]}],
-    })])
+    resource_spans_to_protobuf(json!([{
+        "resource": value.get("resource"),
+        "scopeSpans": [{"spans": [value]}],
+    }]))
+}
+
+fn zipkin_to_protobuf(span: &Value, options: zipkin::Options) -> anyhow::Result<Vec<u8>> {
+    zipkin::json_span(span, options).map_err(|error| {
+        // The position is not that in the file.
+        let (error, id) = (error.to_string(), span.get("id").unwrap_or(&Value::Null));
+        let problem = error.rsplit_once(" at line ").map_or(&*error, |it| it.0);
+        anyhow!("the span with the id {id} is not a valid span of Zipkin: {problem}")
+    })
+}
+
+fn resource_spans_to_protobuf(mut resource_spans: Value) -> anyhow::Result<Vec<u8>> {
+    use_hexadecimal_ids(&mut resource_spans);
+    request_to_protobuf(&json!({ "resourceSpans": resource_spans }).to_string())
 }
 
 /// Converts ids from base64, in which Tempo returns them in JSON, to hexadecimal.

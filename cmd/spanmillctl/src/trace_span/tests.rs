@@ -1,6 +1,5 @@
 use std::path::Path;
 
-use super::input::to_protobuf;
 use super::*;
 
 /// Both spans of a call, and a span whose trace id is too short.
@@ -31,6 +30,10 @@ overrides:
           name: main
           write_relabel_configs: [{action: drop, source_labels: [__name__], regex: .*_client_.*}]
 ";
+
+fn to_protobuf(bytes: Vec<u8>) -> anyhow::Result<Vec<u8>> {
+    input::to_protobuf(bytes, Default::default())
+}
 
 fn args(directory: &Path, spans: &str) -> Args {
     let write = |name: &str, text: &str| {
@@ -190,10 +193,137 @@ fn traces_are_read_as_other_tools_write_them() {
         assert_eq!(to_protobuf(text).unwrap(), want, "{what}");
     }
     for (text, want) in [
-        (&b"{\"data\": []}"[..], "/api/v3/traces/TRACE_ID"),
+        (
+            &br#"{"data": null, "errors": [{"code": 404, "msg": "trace not found"}]}"#[..],
+            "an error of Jaeger: \"trace not found\"",
+        ),
         (&[0x1f, 0x8b, 8], "gunzip"),
     ] {
         let error = to_protobuf(text.to_vec()).unwrap_err().to_string();
         assert!(error.contains(want), "{error}");
     }
+}
+
+/// A failed call from `web` to `pay` in OTLP, and in the formats of Zipkin and Jaeger.
+const OTLP_CALL: &str = r#"[
+  {"traceId": "0000000000000000000000000000000a", "spanId": "0000000000000001", "name": "get", "kind": 3,
+   "resource": {"attributes": [{"key": "service.name", "value": {"stringValue": "web"}}]},
+   "startTimeUnixNano": "1000000000", "endTimeUnixNano": "1050000000"},
+  {"traceId": "0000000000000000000000000000000a", "spanId": "0000000000000002", "name": "take", "kind": 2,
+   "resource": {"attributes": [{"key": "service.name", "value": {"stringValue": "pay"}}]},
+   "parentSpanId": "0000000000000001", "status": {"code": 2},
+   "attributes": [{"key": "http.method", "value": {"stringValue": "POST"}}],
+   "startTimeUnixNano": "1000000000", "endTimeUnixNano": "1050000000"}]"#;
+
+const ZIPKIN_CALL: [&str; 2] = [
+    r#"{"traceId": "000000000000000a", "id": "0000000000000001", "name": "get", "kind": "CLIENT",
+        "localEndpoint": {"serviceName": "web"}, "timestamp": 1000000, "duration": 50000}"#,
+    r#"{"traceId": "000000000000000a", "id": "0000000000000002", "parentId": "0000000000000001", "name": "take",
+        "kind": "SERVER", "localEndpoint": {"serviceName": "pay"}, "timestamp": 1000000, "duration": 50000,
+        "tags": {"http.method": "POST", "error": "true"}}"#,
+];
+
+const ZIPKIN_V1_CALL: &str = r#"[
+  {"traceId": "a", "id": "1", "name": "get", "timestamp": 1000000, "duration": 50000,
+   "annotations": [{"timestamp": 1000000, "value": "cs", "endpoint": {"serviceName": "web"}}]},
+  {"traceId": "a", "id": "2", "parentId": "1", "name": "take", "timestamp": 1000000, "duration": 50000,
+   "annotations": [{"timestamp": 1000000, "value": "sr", "endpoint": {"serviceName": "pay"}}],
+   "binaryAnnotations": [{"key": "http.method", "value": "POST"}, {"key": "error", "value": "true"}]}]"#;
+
+const JAEGER_CALL: &str = r#"{"traceID": "a", "warnings": null, "spans": [
+  {"traceID": "a", "spanID": "1", "operationName": "get", "references": [], "startTime": 1000000,
+   "duration": 50000, "tags": [{"key": "span.kind", "type": "string", "value": "client"}], "logs": null,
+   "processID": "p1"},
+  {"traceID": "a", "spanID": "2", "operationName": "take", "startTime": 1000000, "duration": 50000,
+   "references": [{"refType": "CHILD_OF", "traceID": "a", "spanID": "1"}], "processID": "p2",
+   "tags": [{"key": "span.kind", "type": "string", "value": "server"}, {"key": "error", "type": "bool", "value": true},
+            {"key": "http.method", "type": "string", "value": "POST"}],
+   "logs": [{"timestamp": 1000000, "fields": [{"key": "event", "type": "string", "value": "retry"}]}]}],
+  "processes": {"p1": {"serviceName": "web", "tags": []}, "p2": {"serviceName": "pay"}}}"#;
+
+#[test]
+fn files_of_zipkin_and_jaeger_are_explained_like_the_same_spans_in_otlp() {
+    let directory = tempfile::tempdir().unwrap();
+    let explain = |file: &str| {
+        let args = args(directory.path(), file);
+        run(&Args { json: true, ..args }).unwrap()
+    };
+    let want = explain(OTLP_CALL);
+    assert!(want.contains("traces_service_graph_request_failed_total"), "{want}");
+    let [client, server] = ZIPKIN_CALL;
+    for (name, file) in [
+        ("Zipkin", format!("[{client},{server}]")),
+        ("Zipkin's list of traces", format!("[[{client}],[],[{server}]]")),
+        ("Zipkin, one span after the other", format!("\u{feff}{client}\r\n{server}")),
+        ("Zipkin, version 1", ZIPKIN_V1_CALL.to_owned()),
+        ("Jaeger", format!(r#"{{"data": [{JAEGER_CALL}], "total": 0, "errors": null}}"#)),
+        ("Jaeger, only the trace", JAEGER_CALL.to_owned()),
+    ] {
+        assert_eq!(explain(&file), want, "{name}");
+    }
+}
+
+#[test]
+fn invalid_file_of_zipkin_or_jaeger_names_the_format_and_the_cause() {
+    for (file, want) in [
+        (
+            ZIPKIN_CALL[0].replace("50000", "\"50ms\""),
+            "the span with the id \"0000000000000001\" is not a valid span of Zipkin: invalid type: string \"50ms\", \
+             expected a JSON number",
+        ),
+        (
+            JAEGER_CALL.replace("\"p2\":", "\"p3\":"),
+            "is not a valid trace of Jaeger: span 2 has the processID \"p2\", which is not in \"processes\"",
+        ),
+        (
+            JAEGER_CALL.replace("startTime", "start"),
+            "is not a valid trace of Jaeger: missing field `startTime`",
+        ),
+    ] {
+        let error = to_protobuf(file.into_bytes()).unwrap_err();
+        assert_eq!(format!("{error:#}"), want);
+    }
+}
+
+#[test]
+fn tags_of_zipkin_have_the_types_that_the_receiver_gives_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let args = args(directory.path(), &ZIPKIN_CALL[1].replace("POST", "7"));
+    assert!(run(&args).unwrap().contains("is \"7\": http_method"));
+    let receiver = "distributor: {receivers: {zipkin: {parse_string_tags: true}}}";
+    std::fs::write(args.config_file.as_ref().unwrap(), [CONFIG, receiver].concat()).unwrap();
+    assert!(run(&args).unwrap().contains("is 7: http_method"));
+}
+
+#[test]
+fn dimension_that_is_spelled_like_its_label_gets_the_name_of_the_attribute() {
+    let directory = tempfile::tempdir().unwrap();
+    let args = args(directory.path(), OTLP_CALL);
+    let hints = |processor: &str| {
+        let config = format!(
+            "overrides: {{defaults: {{metrics_generator: {{processors: [span-metrics, service-graphs], \
+             processor: {{{processor}}}}}}}}}"
+        );
+        std::fs::write(args.config_file.as_ref().unwrap(), config).unwrap();
+        let text = run(&args).unwrap();
+        let hints = text.lines().filter_map(|line| line.split_once("the attribute is called "));
+        let hints: Vec<_> = hints.map(|(_, hint)| hint.to_owned()).collect();
+        hints
+    };
+    let method = "\"http.method\": write that in ";
+    for (settings, list) in [
+        ("span_metrics: {dimensions: [http_method]}", "dimensions"),
+        ("span_metrics: {calls_dimensions: [HTTP.Method]}", "calls_dimensions"),
+        (
+            "span_metrics: {dimension_mappings: [{name: verb, source_labels: [http_method]}]}",
+            "source_labels",
+        ),
+        ("service_graphs: {dimensions: [http_method]}", "dimensions"),
+        ("service_graphs: {dimensions: [server_http_method]}", "dimensions"),
+    ] {
+        assert_eq!(hints(settings), [format!("{method}{list}")], "{settings}");
+    }
+    // Both resources have it.
+    assert_eq!(hints("service_graphs: {dimensions: [service_name]}").len(), 2);
+    assert!(hints("span_metrics: {dimensions: [http.method, http_route]}").is_empty());
 }

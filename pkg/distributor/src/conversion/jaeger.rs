@@ -9,16 +9,18 @@ use otlp::protobuf_writer::MessageTooLong;
 use super::attributes::{Attributes, Text, Value};
 use super::otlp_output::{Event, LimitedList, Link, OtlpOutput, Scope, Span, SpanKind, StatusCode};
 
+mod json;
 mod protobuf;
 mod thrift;
 
+pub use json::{JsonTraceError, json_trace};
 pub use protobuf::post_spans;
 pub use thrift::{batch, datagram};
 
 /// The service name that exporters of the OpenTelemetry Collector write for a resource without one.
 const MISSING_SERVICE_NAME: &[u8] = b"OTLPResourceNoServiceName";
 
-/// A Jaeger span, decoded from protobuf or Thrift.
+/// A Jaeger span, decoded from protobuf, Thrift or JSON.
 #[derive(Debug, Default)]
 struct JaegerSpan<'a> {
     trace_id: Option<[u8; 16]>,

@@ -48,6 +48,28 @@ pub fn v2_json(body: &[u8], options: Options) -> Result<Vec<u8>, ConversionError
     json::convert(body, |text| Ok(v2::span(text)?.convert(options)))
 }
 
+/// Converts one span in the JSON of either version, from a file. Only version 1 has binary annotations, and
+/// annotations with an endpoint.
+///
+/// # Errors
+///
+/// If the span is not valid in its version.
+pub fn json_span(span: &serde_json::Value, options: Options) -> serde_json::Result<Vec<u8>> {
+    let annotations = span.get("annotations").and_then(|list| list.as_array());
+    let mut annotations = annotations.into_iter().flatten();
+    let is_v1 = span.get("binaryAnnotations").is_some()
+        || annotations.any(|annotation| annotation.get("endpoint").is_some());
+    let text = span.to_string();
+    let converted = match is_v1 {
+        true => v1::span(&text, options)?,
+        false => v2::span(&text)?.convert(options),
+    };
+    let mut writer = SpanWriter::default();
+    let written = writer.add(Ok::<_, ()>(converted));
+    let request = written.and_then(|()| writer.output.finish());
+    request.map_err(serde::de::Error::custom)
+}
+
 /// A converted span with its resource and scope.
 struct Converted<'a> {
     resource: Attributes<'a>,

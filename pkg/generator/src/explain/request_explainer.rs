@@ -11,6 +11,7 @@ use strum::VariantArray as _;
 
 use super::changed_series::{Totals, changed, relabel};
 use super::sandbox::Sandbox;
+use super::spelling_hints::AttributeKeys;
 use super::{
     ChangedSeries, ExplainError, ExplainRequest, ExplainedProcessor, ExplainedSpan, Explanation,
     Rejection, Rule, Verdict,
@@ -200,10 +201,10 @@ impl Explainer<'_, '_> {
     }
 
     /// Returns the results of the rules of span metrics, service graphs, and host info.
-    fn rules(
+    fn rules<'a>(
         &self,
-        single: &SingleSpan<'_>,
-        span: Option<Span<'_>>,
+        single: &SingleSpan<'a>,
+        span: Option<Span<'a>>,
     ) -> Result<[Vec<Rule>; 3], ExplainError> {
         let wanted = &self.sandbox.processors().wanted;
         let mut of_resource = vec![None; wanted.len()];
@@ -242,13 +243,18 @@ impl Explainer<'_, '_> {
             };
             Rule::new("host_identifiers", finding)
         });
+        let keys = AttributeKeys::of(single, span);
         Ok([
-            span_metrics
-                .as_ref()
-                .map_or_else(off, |processor| processor.explain(config, &span, values)),
-            service_graphs
-                .as_ref()
-                .map_or_else(off, |processor| processor.explain(config, &span, values)),
+            span_metrics.as_ref().map_or_else(off, |processor| {
+                let mut rules = processor.explain(config, &span, values);
+                keys.hint_span_metrics(&config.span_metrics, &mut rules);
+                rules
+            }),
+            service_graphs.as_ref().map_or_else(off, |processor| {
+                let mut rules = processor.explain(config, &span, values);
+                keys.hint_service_graphs(&config.service_graphs, &mut rules);
+                rules
+            }),
             host.map_or_else(off, |rule| vec![rule]),
         ])
     }
