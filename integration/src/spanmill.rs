@@ -325,6 +325,13 @@ impl Stopped {
         self.took
     }
 
+    /// Sets the program for the next start.
+    #[must_use]
+    pub fn with_program(mut self, program: &Path) -> Self {
+        self.place.program = Some(program.to_owned());
+        self
+    }
+
     /// Starts it again with the same ports, settings and data.
     ///
     /// # Errors

@@ -1,10 +1,13 @@
 //! A rolling upgrade of a cluster from each release to this version, and back.
 
+mod single_process;
+
+use std::cmp::Ordering;
 use std::path::PathBuf;
 
 use anyhow::ensure;
 use spanmill_integration::binaries::binary;
-use spanmill_integration::remote_write_sink::SinkResponse;
+use spanmill_integration::remote_write_sink::{Received, ReceivedSeries, SinkResponse};
 use spanmill_integration::{Clients, ClusterConfig, Network, needs};
 
 use super::harness::{BETWEEN, Cluster};
@@ -31,6 +34,13 @@ const WITH_HOMES: Release = Release {
     first_start: "memberlist: {bootstrap: true}",
 };
 
+/// Gives the tenant all generators, so that two of them are helpers. By default it has only one.
+const WITH_HELPERS: &str = "overrides: {defaults: {metrics_generator: {ring_size: 0}}}";
+
+/// Does the same, and gives all versions the buckets that are the default of this one.
+const WITH_HELPERS_AND_BUCKETS: &str = "overrides: {defaults: {metrics_generator: {ring_size: 0, processor: \
+    {service_graphs: {histogram_buckets: [0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8]}}}}}";
+
 impl Release {
     fn program(self) -> anyhow::Result<PathBuf> {
         let commit = self.commit;
@@ -42,12 +52,27 @@ impl Release {
 
 #[test]
 fn upgrade_from_64d62cf7_and_back_loses_and_doubles_nothing() -> anyhow::Result<()> {
-    upgrade_node_by_node_and_back(WITHOUT_HOMES)
+    upgrade_node_by_node_and_back(WITHOUT_HOMES, "{}")
 }
 
 #[test]
 fn upgrade_from_88b52431_and_back_loses_and_doubles_nothing() -> anyhow::Result<()> {
-    upgrade_node_by_node_and_back(WITH_HOMES)
+    upgrade_node_by_node_and_back(WITH_HOMES, "{}")
+}
+
+#[test]
+fn upgrade_from_64d62cf7_with_helpers_loses_no_duration() -> anyhow::Result<()> {
+    upgrade_node_by_node_and_back(WITHOUT_HOMES, WITH_HELPERS)
+}
+
+#[test]
+fn upgrade_from_88b52431_with_helpers_loses_no_duration() -> anyhow::Result<()> {
+    upgrade_node_by_node_and_back(WITH_HOMES, WITH_HELPERS)
+}
+
+#[test]
+fn upgrade_from_88b52431_with_own_buckets_loses_no_duration() -> anyhow::Result<()> {
+    upgrade_node_by_node_and_back(WITH_HOMES, WITH_HELPERS_AND_BUCKETS)
 }
 
 #[test]
@@ -78,11 +103,15 @@ fn upgraded_generators_deliver_the_samples_of_a_removed_earlier_one() -> anyhow:
     })
 }
 
-fn upgrade_node_by_node_and_back(release: Release) -> anyhow::Result<()> {
+fn upgrade_node_by_node_and_back(release: Release, settings: &str) -> anyhow::Result<()> {
     let previous = release.program()?;
     Network::run(async |mut network| {
         let next = binary("spanmill")?;
-        let configure = |it: ClusterConfig| it.with_automatic_size().with(release.first_start);
+        let configure = |it: ClusterConfig| {
+            it.with_automatic_size()
+                .with(release.first_start)?
+                .with(settings)
+        };
         let mut cluster = Cluster::start_configured(&mut network, &previous, configure).await?;
         let distributors = cluster.addresses();
         let roll = async |clients: &Clients| {
@@ -90,6 +119,10 @@ fn upgrade_node_by_node_and_back(release: Release) -> anyhow::Result<()> {
             for program in [&next, &previous] {
                 for index in 0..3 {
                     let node = &mut cluster.generators[index];
+                    let metrics = node.metrics().await?;
+                    let rejected =
+                        metrics.sum("spanmill_generator_home_series_rejected_total", &[]);
+                    ensure!(rejected == 0.0, "{}", node.log());
                     node.set_program(program);
                     node.restart().await?;
                     cluster.wait_for_generators(3).await?;
@@ -120,6 +153,60 @@ fn upgrade_node_by_node_and_back(release: Release) -> anyhow::Result<()> {
         };
         let (mut cluster, sent) = Clients::during(distributors, roll).await?;
         cluster.is_exact(&sent, 0.99).await?;
-        cluster.stop_nodes().await
+        cluster.stop_nodes().await?;
+        check_edges(&cluster.sink.received(), release)
     })
+}
+
+/// Checks that the edges of [`Clients`] have a duration for each call, in no bucket that it does not belong to, and
+/// that their counters never start again.
+fn check_edges(received: &Received, release: Release) -> anyhow::Result<()> {
+    let of_metric = |name: &str, le: Option<&str>| -> Vec<&ReceivedSeries> {
+        let name = format!("traces_service_graph_request_{name}");
+        let is_wanted = |series: &&ReceivedSeries| {
+            let label = |name: &str| series.labels.get(name).map(String::as_str);
+            series.name == name && label("client") == Some("front") && label("le") == le
+        };
+        received.every_series().filter(is_wanted).collect()
+    };
+    let total = |series: &[&ReceivedSeries]| -> f64 {
+        let runs = series
+            .iter()
+            .flat_map(|it| it.points.split(|point| point.1.is_nan()));
+        runs.filter_map(|run| Some(run.last()?.1)).sum()
+    };
+    let calls = total(&of_metric("total", None));
+    for (name, le) in [
+        ("total", None),
+        ("client_seconds_count", None),
+        ("client_seconds_bucket", Some("0.1")),
+        ("client_seconds_bucket", Some("+Inf")),
+    ] {
+        let all = of_metric(name, le);
+        ensure!(
+            total(&all) == calls,
+            "{name} {le:?}: {} of {calls}",
+            total(&all)
+        );
+        for series in all {
+            // The series of a version without homes end when it is replaced. A staleness marker is NaN.
+            let continues = |pair: &[(i64, f64)]| match release.has_homes {
+                true => pair[0].1 <= pair[1].1,
+                false => pair[0]
+                    .1
+                    .partial_cmp(&pair[1].1)
+                    .is_none_or(Ordering::is_le),
+            };
+            ensure!(series.points.windows(2).all(continues), "{series:?}");
+        }
+    }
+    // Each call takes 5 ms.
+    let up_to = |le| total(&of_metric("client_seconds_bucket", Some(le)));
+    let (too_fast, known) = (up_to("0.002"), up_to("0.005"));
+    ensure!(
+        too_fast == 0.0 && known > 0.0 && known <= calls,
+        "of {calls} calls, {too_fast} took up to 2 ms and {known} up to 5 ms"
+    );
+    eprintln!("{calls} calls, {known} of them in the bucket of 5 ms");
+    Ok(())
 }

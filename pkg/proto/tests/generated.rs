@@ -65,6 +65,7 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
             ".spanmill.v1.TenantState.registry",
             ".spanmill.v1.TenantState.pushes",
             ".spanmill.v1.Increments.registry",
+            ".spanmill.v1.Increments.original_registry",
         ])
         .out_dir(out)
         .include_file("messages.rs")

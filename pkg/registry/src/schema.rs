@@ -44,7 +44,7 @@ pub enum MetricKind {
 
 impl MetricKind {
     /// Returns the bounds of the classic histogram, if there is one.
-    pub(crate) fn bounds(&self) -> Option<&[f64]> {
+    pub fn bounds(&self) -> Option<&[f64]> {
         match self {
             Self::Counter | Self::Gauge | Self::NativeHistogram { .. } => None,
             Self::ClassicHistogram { bounds } | Self::ClassicAndNative { bounds, .. } => {

@@ -62,14 +62,22 @@ pub fn page(frame: &Frame, response: &ServiceResponse) -> String {
 fn charts(response: &ServiceResponse) -> Markup {
     let (requests, history) = (&response.service.requests, &response.service.history);
     let p95_exceeded = history.p95_above_highest_bound.iter().copied();
-    let p95_exceeded = p95_exceeded.chain(iter::repeat(false)).take(history.p95_seconds.len());
-    let p95_exceeded: Vec<_> = p95_exceeded.chain([requests.above_highest_bound.p95]).collect();
+    let p95_exceeded = p95_exceeded
+        .chain(iter::repeat(false))
+        .take(history.p95_seconds.len());
+    let p95_exceeded: Vec<_> = p95_exceeded
+        .chain([requests.above_highest_bound.p95])
+        .collect();
     let chart = |title, values: &[Option<f64>], current, format, now: &Markup| {
         // Append the current value, so that the line ends at the number shown above the chart.
         let values: Vec<_> = values.iter().copied().chain([current]).collect();
         let chart = Chart {
             values: &values,
-            exceeded: if title == PromqlQuery::P95 { &p95_exceeded } else { &[] },
+            exceeded: if title == PromqlQuery::P95 {
+                &p95_exceeded
+            } else {
+                &[]
+            },
             step_seconds: history.step_seconds,
             until_ms: response.until_ms,
             title,

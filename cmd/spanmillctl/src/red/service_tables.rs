@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use api::services::{
-    EdgeSummary, EndpointSummary, NodeKind, Quantile, RequestStats, ServiceResponse, ServiceSummary,
-    ServicesResponse, Unconnected,
+    EdgeSummary, EndpointSummary, NodeKind, Quantile, RequestStats, ServiceResponse,
+    ServiceSummary, ServicesResponse, Unconnected,
 };
 use api::tenants::MissingNode;
 

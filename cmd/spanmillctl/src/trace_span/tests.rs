@@ -249,14 +249,26 @@ fn files_of_zipkin_and_jaeger_are_explained_like_the_same_spans_in_otlp() {
         run(&Args { json: true, ..args }).unwrap()
     };
     let want = explain(OTLP_CALL);
-    assert!(want.contains("traces_service_graph_request_failed_total"), "{want}");
+    assert!(
+        want.contains("traces_service_graph_request_failed_total"),
+        "{want}"
+    );
     let [client, server] = ZIPKIN_CALL;
     for (name, file) in [
         ("Zipkin", format!("[{client},{server}]")),
-        ("Zipkin's list of traces", format!("[[{client}],[],[{server}]]")),
-        ("Zipkin, one span after the other", format!("\u{feff}{client}\r\n{server}")),
+        (
+            "Zipkin's list of traces",
+            format!("[[{client}],[],[{server}]]"),
+        ),
+        (
+            "Zipkin, one span after the other",
+            format!("\u{feff}{client}\r\n{server}"),
+        ),
         ("Zipkin, version 1", ZIPKIN_V1_CALL.to_owned()),
-        ("Jaeger", format!(r#"{{"data": [{JAEGER_CALL}], "total": 0, "errors": null}}"#)),
+        (
+            "Jaeger",
+            format!(r#"{{"data": [{JAEGER_CALL}], "total": 0, "errors": null}}"#),
+        ),
         ("Jaeger, only the trace", JAEGER_CALL.to_owned()),
     ] {
         assert_eq!(explain(&file), want, "{name}");
@@ -291,7 +303,11 @@ fn tags_of_zipkin_have_the_types_that_the_receiver_gives_them() {
     let args = args(directory.path(), &ZIPKIN_CALL[1].replace("POST", "7"));
     assert!(run(&args).unwrap().contains("is \"7\": http_method"));
     let receiver = "distributor: {receivers: {zipkin: {parse_string_tags: true}}}";
-    std::fs::write(args.config_file.as_ref().unwrap(), [CONFIG, receiver].concat()).unwrap();
+    std::fs::write(
+        args.config_file.as_ref().unwrap(),
+        [CONFIG, receiver].concat(),
+    )
+    .unwrap();
     assert!(run(&args).unwrap().contains("is 7: http_method"));
 }
 
@@ -306,24 +322,35 @@ fn dimension_that_is_spelled_like_its_label_gets_the_name_of_the_attribute() {
         );
         std::fs::write(args.config_file.as_ref().unwrap(), config).unwrap();
         let text = run(&args).unwrap();
-        let hints = text.lines().filter_map(|line| line.split_once("the attribute is called "));
+        let hints = text
+            .lines()
+            .filter_map(|line| line.split_once("the attribute is called "));
         let hints: Vec<_> = hints.map(|(_, hint)| hint.to_owned()).collect();
         hints
     };
     let method = "\"http.method\": write that in ";
     for (settings, list) in [
         ("span_metrics: {dimensions: [http_method]}", "dimensions"),
-        ("span_metrics: {calls_dimensions: [HTTP.Method]}", "calls_dimensions"),
+        (
+            "span_metrics: {calls_dimensions: [HTTP.Method]}",
+            "calls_dimensions",
+        ),
         (
             "span_metrics: {dimension_mappings: [{name: verb, source_labels: [http_method]}]}",
             "source_labels",
         ),
         ("service_graphs: {dimensions: [http_method]}", "dimensions"),
-        ("service_graphs: {dimensions: [server_http_method]}", "dimensions"),
+        (
+            "service_graphs: {dimensions: [server_http_method]}",
+            "dimensions",
+        ),
     ] {
         assert_eq!(hints(settings), [format!("{method}{list}")], "{settings}");
     }
     // Both resources have it.
-    assert_eq!(hints("service_graphs: {dimensions: [service_name]}").len(), 2);
+    assert_eq!(
+        hints("service_graphs: {dimensions: [service_name]}").len(),
+        2
+    );
     assert!(hints("span_metrics: {dimensions: [http.method, http_route]}").is_empty());
 }

@@ -21,7 +21,9 @@ impl<'a> AttributeKeys<'a> {
         let attributes = span.attributes().chain(single.resource.attributes());
         let events = span.events().map_while(Result::ok);
         Self {
-            of_span: keys(attributes).chain([SCOPE_NAME, SCOPE_VERSION]).collect(),
+            of_span: keys(attributes)
+                .chain([SCOPE_NAME, SCOPE_VERSION])
+                .collect(),
             of_events: events.flat_map(|event| keys(event.attributes())).collect(),
         }
     }
@@ -31,9 +33,21 @@ impl<'a> AttributeKeys<'a> {
         let with_events = [self.of_span.as_slice(), &self.of_events].concat();
         let lists = [
             ("dimensions", &settings.dimensions, &self.of_span),
-            ("calls_dimensions", &settings.calls_dimensions, &self.of_span),
-            ("histogram_dimensions", &settings.histogram_dimensions, &self.of_span),
-            ("events.dimensions", &settings.events.dimensions, &with_events),
+            (
+                "calls_dimensions",
+                &settings.calls_dimensions,
+                &self.of_span,
+            ),
+            (
+                "histogram_dimensions",
+                &settings.histogram_dimensions,
+                &self.of_span,
+            ),
+            (
+                "events.dimensions",
+                &settings.events.dimensions,
+                &with_events,
+            ),
         ];
         let mappings = settings.dimension_mappings.iter();
         let mappings = mappings.map(|it| ("source_labels", &it.source_labels, &self.of_span));
@@ -45,9 +59,19 @@ impl<'a> AttributeKeys<'a> {
     }
 
     /// Does the same for service graphs, whose labels can have a prefix.
-    pub(super) fn hint_service_graphs(&self, settings: &ServiceGraphsConfig, rules: &mut Vec<Rule>) {
+    pub(super) fn hint_service_graphs(
+        &self,
+        settings: &ServiceGraphsConfig,
+        rules: &mut Vec<Rule>,
+    ) {
         for name in &settings.dimensions {
-            add_hint(name, &["client_", "server_"], &self.of_span, "dimensions", rules);
+            add_hint(
+                name,
+                &["client_", "server_"],
+                &self.of_span,
+                "dimensions",
+                rules,
+            );
         }
     }
 }
@@ -64,7 +88,9 @@ fn add_hint(name: &str, prefixes: &[&str], keys: &[&str], setting: &str, rules: 
     if keys.contains(&name) {
         return;
     }
-    let without_prefix = prefixes.iter().filter_map(|prefix| name.strip_prefix(prefix));
+    let without_prefix = prefixes
+        .iter()
+        .filter_map(|prefix| name.strip_prefix(prefix));
     let mut spellings = [name].into_iter().chain(without_prefix);
     let find = |name| keys.iter().find(|key| letters(key).eq(letters(name)));
     let Some(key) = spellings.find_map(find) else {

@@ -21,7 +21,8 @@ impl Step<'_> {
     pub(super) fn for_any_version(&self, increments: Increments) -> Increments {
         let config = self.tenants.config_of(self.tenant);
         // Buckets that the tenant's settings name are the same in all versions.
-        let differs = config.service_graphs.has_default_buckets;
+        let graphs = &config.service_graphs;
+        let differs = graphs.has_default_buckets && graphs.histogram_buckets != EARLIER_DEFAULT;
         if !differs || !increments.original_registry.is_empty() {
             return increments;
         }
@@ -43,8 +44,11 @@ fn with_earlier_buckets(snapshot: &[u8]) -> Option<Bytes> {
     let header = snapshot.header().clone();
     let (increments, _) = Registry::restore(Limits::default(), 1, snapshot, 0).ok()?;
     let bounds = |metric: &Metric| {
-        let is_of_edges = metric.name.starts_with(EDGE_METRIC_PREFIX);
-        is_of_edges.then_some(EARLIER_DEFAULT.as_slice())
+        // The counts may be from before a change of the settings.
+        let own = metric.kind.bounds()?;
+        let is_exact = EARLIER_DEFAULT.iter().all(|bound| own.contains(bound));
+        (is_exact && metric.name.starts_with(EDGE_METRIC_PREFIX))
+            .then_some(EARLIER_DEFAULT.as_slice())
     };
     let mut converted = Vec::new();
     // Writing to memory cannot fail.

@@ -228,6 +228,7 @@ mod tests {
                 sequence: 6,
                 spans: 7,
                 registry: "counts".into(),
+                ..Increments::default()
             }],
         }
     }

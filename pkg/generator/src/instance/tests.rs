@@ -157,6 +157,28 @@ fn new_settings_of_an_idle_tenant_apply_at_the_next_collection() {
 }
 
 #[test]
+fn postponed_buckets_apply_when_series_have_ended() {
+    let mut config = config();
+    config.registry.max_active_series = 500;
+    let fixture = Fixture::at_rest(&config);
+    let series = || {
+        let aggregator = fixture.instance.aggregator();
+        aggregator.tables.spans.as_ref().unwrap().schema().series()
+    };
+    let before = series();
+    fixture.push(0);
+    config.span_metrics.histogram_buckets = (1..=600).map(f64::from).collect();
+    fixture.instance.update(&Overrides::fixed(config));
+    fixture.instance.collect(CollectionKind::Regular);
+    assert_eq!(series(), before);
+    for _ in 0..2 {
+        fixture.pass(MINUTE);
+        fixture.instance.collect(CollectionKind::Regular);
+    }
+    assert_eq!(series(), 605);
+}
+
+#[test]
 fn outdated_inspection_is_removed_at_a_collection() {
     let fixture = Fixture::at_rest(&config());
     fixture.instance.inspect("bank", 0).unwrap();

@@ -342,6 +342,34 @@ async fn settings_changed_during_a_restart_end_only_obsolete_series() {
 }
 
 #[tokio::test]
+async fn more_buckets_wait_until_the_limit_has_room_for_them() {
+    let restarts = Restarts::new();
+    let mut config = span_metrics();
+    config.registry.max_active_series = 1_000;
+    config.span_metrics.histogram_buckets = vec![1.0];
+    let first = restarts.start(&config);
+    restarts.push(&first, "single-tenant", &["a", "b"]);
+    restarts.stop(first);
+    let buckets = async |harness: &Harness| {
+        let scrape = harness.scrape().await;
+        scrape.keys().filter(|it| it.contains("le=")).count()
+    };
+
+    // Only one label set would fit.
+    config.span_metrics.histogram_buckets = (1..=600).map(f64::from).collect();
+    let second = restarts.start(&config);
+    restarts.push(&second, "single-tenant", &["a", "b"]);
+    assert_eq!(second.all_calls().await, [2.0, 2.0]);
+    assert_eq!(buckets(&second).await, 2 * 2);
+    restarts.stop(second);
+
+    config.registry.max_active_series = 2_000;
+    let third = restarts.start(&config);
+    assert_eq!(third.all_calls().await, [2.0, 2.0]);
+    assert_eq!(buckets(&third).await, 2 * 601);
+}
+
+#[tokio::test]
 async fn stale_on_shutdown_ends_all_series_and_saves_none() {
     let restarts = Restarts::new();
     let mut config = span_metrics();

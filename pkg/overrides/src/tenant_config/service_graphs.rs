@@ -27,6 +27,9 @@ pub struct ServiceGraphsConfig {
     /// 0.05, and 0.1 to 12.8, each twice the one before; with `compatibility: tempo` only those from
     /// 0.1.
     pub histogram_buckets: Vec<f64>,
+    /// Whether no layer sets `histogram_buckets`. Then nodes of earlier versions have other buckets.
+    #[serde(skip)]
+    pub has_default_buckets: bool,
     /// Attributes that become labels. Default: none.
     pub dimensions: Vec<String>,
     /// Whether each dimension becomes two labels, with the prefixes `client_` and `server_`.
@@ -106,6 +109,7 @@ impl Default for ServiceGraphsConfig {
             max_items: 1_000_000,
             workers: 10,
             histogram_buckets: [&FAST_BUCKETS[..], &tempo_buckets()].concat(),
+            has_default_buckets: true,
             dimensions: Vec::new(),
             enable_client_server_prefix: false,
             enable_messaging_system_latency_histogram: false,

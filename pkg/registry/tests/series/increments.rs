@@ -83,3 +83,56 @@ fn histogram_with_other_buckets_is_rejected_and_counters_are_added() {
         .map(|name| written.last(&format!("{name}{{v=a}}")));
     assert_eq!(values, [Some(1.0), Some(0.0), Some(100.0)]);
 }
+
+/// Returns the values of the series of the histogram, by the rest of their names.
+fn latency(written: &Written) -> Vec<(&str, f64)> {
+    let values = written.values().into_iter();
+    let values = values.filter_map(|(id, value)| Some((id.strip_prefix("latency_")?, value)));
+    values.collect()
+}
+
+const SPANS: [(&str, &str, f64); 3] = [("a", "a", 0.125), ("a", "a", 0.75), ("a", "a", 4.0)];
+
+#[test]
+fn histogram_with_more_bounds_is_added_exactly() {
+    let (direct, table) = registry(0);
+    push(&direct, &table, 1, &SPANS);
+    let want = collect(&direct, 2);
+    let (helper, table) = helper(schema_with(vec![0.25, 0.5, 0.8, 1.0, 2.0]));
+    push(&helper, &table, 1, &SPANS);
+    let increments = take(&helper, 1, 0);
+    // The helper converts them for a home that cannot.
+    let converted = increments.with_bounds(|_| Some(&[0.5, 1.0]));
+    for increments in [increments, converted] {
+        let (home, _table) = registry(0);
+        let added = home.add_increments(&increments, 1);
+        assert_eq!(added, AddedIncrements::default());
+        let written = collect(&home, 2);
+        assert_eq!(written.values(), want.values());
+        assert_eq!(written.exemplars, want.exemplars);
+    }
+}
+
+#[test]
+fn histogram_with_fewer_bounds_counts_only_in_buckets_that_are_certain() {
+    let home = Registry::new(Limits::default(), 1);
+    let _table = home.add_table(schema_with(vec![0.25, 0.5, 0.8, 1.0]));
+    let (helper, table) = helper(schema());
+    push(&helper, &table, 1, &SPANS);
+    let added = home.add_increments(&take(&helper, 1, 0), 1);
+    assert_eq!(added, AddedIncrements::default());
+    let written = collect(&home, 2);
+    let want = [
+        ("bucket{v=a,le=+Inf}", 3.0),
+        ("bucket{v=a,le=0.25}", 0.0),
+        ("bucket{v=a,le=0.5}", 1.0),
+        ("bucket{v=a,le=0.8}", 1.0),
+        ("bucket{v=a,le=1}", 2.0),
+        ("count{v=a}", 3.0),
+        ("sum{v=a}", 4.875),
+    ];
+    assert_eq!(latency(&written), want);
+    // An exemplar has its exact value.
+    let exemplar = written.exemplars["latency_bucket{v=a,le=0.25}"];
+    assert_eq!(exemplar.value, 0.125);
+}

@@ -8,8 +8,8 @@ use api::services::{
 };
 use telemetry::Expected as _;
 
-use crate::format::more_than;
 use crate::format::error_ratio;
+use crate::format::more_than;
 use crate::health::Health;
 
 /// The ratio of a p95 to its usual value from which a service is slow.

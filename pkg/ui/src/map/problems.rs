@@ -127,7 +127,9 @@ fn errors(node: &Node<'_>) -> String {
 
 fn times(node: &Node<'_>) -> String {
     let slowdown = node.slowdown.expected();
-    slowdown.map_or_else(String::new, |slowdown| format!("{}×", node.factor(slowdown)))
+    slowdown.map_or_else(String::new, |slowdown| {
+        format!("{}×", node.factor(slowdown))
+    })
 }
 
 fn named(target: Target<'_>, nodes: &[&Node<'_>], number: Number) -> Markup {

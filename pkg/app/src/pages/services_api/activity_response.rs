@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 
 use api::services::{
-    AboveHighestBound, EdgeSummary, EndpointSummary, InstanceSummary, NodeKind, PromqlQuery, RequestHistory,
-    RequestStats, ServiceResponse, ServiceSummary, ServicesResponse, TimeRejections, TraceSummary,
-    Unconnected,
+    AboveHighestBound, EdgeSummary, EndpointSummary, InstanceSummary, NodeKind, PromqlQuery,
+    RequestHistory, RequestStats, ServiceResponse, ServiceSummary, ServicesResponse,
+    TimeRejections, TraceSummary, Unconnected,
 };
 use api::tenants::MissingNode;
 use generator::{ActivityReport, EdgeActivity, MinuteActivity, Requests, ServiceActivity};

@@ -1,0 +1,135 @@
+//! A single process restarts on the saved series of each release, and the release on those of this version. The
+//! default buckets of edges differ between them.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use proto::otlp::collector::ExportTraceServiceRequest;
+use spanmill_integration::binaries::binary;
+use spanmill_integration::traces::{SpanKind, Traces, post, text_attribute};
+use spanmill_integration::{Prometheus, Spanmill, eventually};
+
+use super::{Release, WITH_HOMES, WITHOUT_HOMES};
+
+/// The number of databases, each with an edge.
+const DATABASES: u64 = 40;
+/// The number of series of such an edge with the buckets of the releases.
+const SERIES_OF_AN_EDGE: u64 = 24;
+/// The number of calls to each database that each of the three processes gets.
+const CALLS: u64 = 5;
+
+const EDGE: &str = "traces_service_graph_request";
+
+#[tokio::test]
+async fn edges_of_64d62cf7_continue_and_return() -> anyhow::Result<()> {
+    upgrade_and_go_back(WITHOUT_HOMES, 0).await
+}
+
+#[tokio::test]
+async fn edges_of_88b52431_continue_and_return() -> anyhow::Result<()> {
+    upgrade_and_go_back(WITH_HOMES, 0).await
+}
+
+#[tokio::test]
+async fn edges_keep_their_buckets_if_more_would_exceed_the_limit() -> anyhow::Result<()> {
+    // One service can take 90 % of the limit.
+    upgrade_and_go_back(WITH_HOMES, DATABASES * SERIES_OF_AN_EDGE * 10 / 9 + 1).await
+}
+
+/// Creates a request with one call of 4 ms to each database.
+fn request(number: u64) -> ExportTraceServiceRequest {
+    let duration = Duration::from_millis(4);
+    let traces = Traces::of_service("shop").spans("get", DATABASES, duration, number * DATABASES);
+    let mut request = traces.request();
+    let spans = &mut request.resource_spans[0].scope_spans[0].spans;
+    for (database, span) in spans.iter_mut().enumerate() {
+        span.kind = SpanKind::Client.into();
+        span.attributes = vec![
+            text_attribute("db.system", "postgresql"),
+            text_attribute("db.name", &format!("orders-{database}")),
+        ];
+    }
+    request
+}
+
+async fn upgrade_and_go_back(release: Release, limit: u64) -> anyhow::Result<()> {
+    let previous = release.program()?;
+    let prometheus = Prometheus::start("scrape_configs: []").await?;
+    let mut spanmill = Spanmill::builder()
+        .program(&previous)
+        .config(&format!(
+            "metrics_generator: {{storage: {{remote_write: [{{url: '{}'}}]}}}}\n\
+             overrides: {{defaults: {{metrics_generator: {{processors: [service-graphs], \
+             max_active_series: {limit}}}}}}}",
+            prometheus.url("/api/v1/write")
+        ))
+        .start()
+        .await?;
+    let mut requests = 0;
+    for next in [Some(binary("spanmill")?), Some(previous), None] {
+        for _ in 0..CALLS {
+            requests += 1;
+            let response = post(&spanmill.otlp_http(), &request(requests), None).await?;
+            response.accepted()?;
+            eventually("the calls in Prometheus", || async {
+                let calls = format!("sum({EDGE}_client_seconds_count)");
+                let calls = prometheus.value(&calls, None).await?;
+                ensure!(calls == (requests * DATABASES) as f64, "{calls} calls");
+                Ok(())
+            })
+            .await?;
+        }
+        let stopped = spanmill.stop_for_now().await?;
+        let has_warned = stopped
+            .log()
+            .contains("keeps its previous histogram buckets");
+        let is_postponed = limit > 0 && requests == 2 * CALLS;
+        ensure!(has_warned == is_postponed, "{}", stopped.log());
+        match next {
+            Some(next) => spanmill = stopped.with_program(&next).start().await?,
+            None => break,
+        }
+    }
+    check(&prometheus, limit).await?;
+    prometheus.stop().await
+}
+
+async fn check(prometheus: &Prometheus, limit: u64) -> anyhow::Result<()> {
+    let buckets = format!("{EDGE}_client_seconds_bucket");
+    for counter in [
+        format!("{EDGE}_total"),
+        format!("{EDGE}_client_seconds_count"),
+        format!("{buckets}{{le=\"0.1\"}}"),
+    ] {
+        let complete = format!("count({counter} == {})", 3 * CALLS);
+        let complete = prometheus.value(&complete, None).await?;
+        let resets = format!("sum(resets({counter}[1h]))");
+        let resets = prometheus.value(&resets, None).await?;
+        ensure!(
+            (complete, resets) == (DATABASES as f64, 0.0),
+            "{counter}: {complete} complete series, {resets} resets"
+        );
+    }
+    let fast = format!("{buckets}{{le=\"0.005\"}}");
+    ensure!(
+        prometheus.query(&fast, None).await?.is_empty(),
+        "{fast} has not ended"
+    );
+    let fast = prometheus.query(&format!("{fast}[1h]"), None).await?;
+    if limit > 0 {
+        ensure!(fast.is_empty(), "{fast:?}");
+        return Ok(());
+    }
+    let samples = &fast.first().context("no new bucket")?.values;
+    let ((start, _), (end, calls)) = (samples[0], samples[samples.len() - 1]);
+    ensure!(calls == CALLS as f64, "{samples:?}");
+    // Calls before the upgrade are only known to take up to 100 ms. No query may show more, or less than they took.
+    let only_new = format!("{}ms", ((end - start) * 1e3) as u64);
+    for (range, want) in [("1h", 0.004..=0.1), (only_new.as_str(), 0.004..=0.005)] {
+        let p95 = format!("histogram_quantile(0.95, sum by (le) (rate({buckets}[{range}])))");
+        let p95 = prometheus.value(&p95, Some(end)).await?;
+        eprintln!("p95 over {range}: {p95} s");
+        ensure!(want.contains(&p95), "p95 over {range}: {p95} s");
+    }
+    Ok(())
+}
