@@ -13,6 +13,7 @@ mod connections;
 mod harness;
 mod home_failures;
 mod homes;
+mod learned_targets;
 mod random_faults;
 mod removal;
 mod untrusted_senders;

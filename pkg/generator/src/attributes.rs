@@ -78,10 +78,19 @@ impl KeySet {
     /// Every key.
     pub(crate) const ALL: Self = Self(u64::MAX);
 
-    /// Returns whether the set is empty.
+    /// Removes the values of its keys. A span has few of the wanted keys, so this is faster than
+    /// removing all values.
     #[inline]
-    pub(crate) fn is_empty(self) -> bool {
-        self.0 == 0
+    pub(crate) fn clear_values(self, values: &mut [Option<AnyValue<'_>>]) {
+        let mut bits = self.0;
+        while bits != 0 {
+            let mut index = bits.trailing_zeros() as usize;
+            while let Some(value) = values.get_mut(index) {
+                *value = None;
+                index += 64;
+            }
+            bits &= bits - 1;
+        }
     }
 
     /// Returns whether two sets may have a key in common.

@@ -14,6 +14,7 @@ mod earlier_buckets;
 mod increments;
 mod metrics;
 mod replication;
+mod shared_targets;
 mod shutdown;
 mod state_files;
 mod takeover;

@@ -157,6 +157,10 @@ impl Inspection {
             registry,
             now_ms,
         );
+        if let Some(rules) = aggregator.edge_rules() {
+            // This fails only if the tenant has learned nothing.
+            let _ = aggregator.edges.learn(&*tenant.edges.learned(), rules);
+        }
         // A span that waits already may have its other side in this service.
         let mut waiting = Vec::new();
         if let Some(rules) = aggregator.edge_rules()

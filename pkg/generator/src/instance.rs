@@ -6,6 +6,7 @@
 
 mod collector;
 mod held_samples;
+mod learned_targets;
 mod role;
 mod settings;
 mod status;
@@ -128,6 +129,11 @@ impl Instance {
 
     pub(crate) fn role(&self) -> Role<'_> {
         Role(self)
+    }
+
+    /// Returns what service graphs have learned about the targets of calls.
+    pub(crate) fn learned_targets(&self) -> learned_targets::LearnedTargets<'_> {
+        learned_targets::LearnedTargets(self)
     }
 
     pub(crate) fn waiting_spans(&self) -> WaitingSpans<'_> {

@@ -250,9 +250,7 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
         current: &mut CurrentResource<'a>,
     ) -> Result<(), WireError> {
         self.ledger.received += 1;
-        if !self.span_keys.is_empty() {
-            self.span_values.fill(None);
-        }
+        self.span_keys.clear_values(&mut self.span_values);
         let wanted = &self.processors.wanted;
         let (values, mut keys) = (&mut self.span_values, KeySet::default());
         let read = Span::parse_with(message, |attribute| {
@@ -412,17 +410,19 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
 
     /// Adds the half-edges to a store, and returns the edges that they complete; `None` without
     /// service graphs.
-    pub(crate) fn match_half_edges(&self, store: &EdgeStore, now_ms: i64) -> Option<EdgeUpdates> {
+    pub(crate) fn match_half_edges(
+        &mut self,
+        store: &EdgeStore,
+        now_ms: i64,
+    ) -> Option<EdgeUpdates> {
         let service_graphs = self.processors.service_graphs.as_ref()?;
-        let rules = service_graphs.rules();
-        Some(
-            store.offer(&self.half_edges, rules, now_ms, |half, labels| {
-                let source = self.half_edge_sources.get(half.source as usize);
-                self.reparse_for_labels(source, |_, values| {
-                    service_graphs.describe(half, values, labels)
-                })
-            }),
-        )
+        let (rules, mut halves) = (service_graphs.rules(), std::mem::take(&mut self.half_edges));
+        Some(store.offer(&mut halves, rules, now_ms, |half, labels| {
+            let source = self.half_edge_sources.get(half.source as usize);
+            self.reparse_for_labels(source, |span, values| {
+                service_graphs.describe(half, (span, values), labels)
+            })
+        }))
     }
 
     /// Removes the spans from the ledger. They are counted elsewhere, and are here only to

@@ -26,17 +26,20 @@ pub(crate) enum StateFile {
     Registry,
     /// The spans that wait for their counterpart in the service graph.
     Edges,
+    /// What service graphs have learned about targets. In a cluster it is part of the home's state.
+    Learned,
     /// In a cluster, instead of the series: what no other generator has taken.
     Home,
 }
 
 impl StateFile {
-    const ALL: [Self; 3] = [Self::Registry, Self::Edges, Self::Home];
+    const ALL: [Self; 4] = [Self::Registry, Self::Edges, Self::Learned, Self::Home];
 
     fn name(self) -> &'static str {
         match self {
             Self::Registry => "registry",
             Self::Edges => "edges",
+            Self::Learned => "learned",
             Self::Home => "home",
         }
     }

@@ -129,6 +129,12 @@ fn restore_tenant(
 ) -> Result<Option<SnapshotStats>, LoadError> {
     let dependencies = &tenants.dependencies;
     let restore_edges = |tenant: &TenantId, instance: &Instance| {
+        // Targets come first, because a server span notes the history of its service when it is added.
+        if let Err(error) = instance.learned_targets().restore(directory) {
+            dependencies.metrics.restore_failures.inc();
+            let error = error_chain(&error);
+            tracing::warn!(%tenant, %error, "cannot restore the learned targets of calls, unpaired calls lead to external nodes until new calls are paired");
+        }
         if let Err(error) = instance.waiting_spans().restore(directory) {
             dependencies.metrics.restore_failures.inc();
             let error = error_chain(&error);
@@ -210,6 +216,7 @@ fn save_tenant(
     })?;
     if saved.is_some() {
         instance.waiting_spans().save(directory)?;
+        instance.learned_targets().save(directory)?;
     }
     Ok(saved)
 }

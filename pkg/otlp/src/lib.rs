@@ -19,3 +19,7 @@ pub mod view;
 
 pub use protobuf_reader::WireError;
 pub use view::{AnyValue, KeyValue, Request, ResourceSpans, ScopeSpans, Span};
+
+/// The attribute that is `true` on a server span with Zipkin's flag `shared`: the span has the id of its client
+/// span. OTLP has no field for that.
+pub const ZIPKIN_SHARED: &str = "zipkin.shared";

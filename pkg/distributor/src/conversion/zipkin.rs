@@ -111,6 +111,8 @@ struct ZipkinSpan<'a> {
     id: Option<[u8; 8]>,
     parent_id: Option<[u8; 8]>,
     kind: SpanKind,
+    /// Whether it has the id of its client span.
+    is_shared: bool,
     name: Text<'a>,
     timestamp: u64,
     duration: u64,
@@ -151,6 +153,9 @@ impl<'a> ZipkinSpan<'a> {
             tags.set("net.host.port", Value::Int(self.local.port.into()));
         }
         set_remote_endpoint(&mut tags, self.remote);
+        if self.is_shared && kind == SpanKind::Server {
+            tags.set(otlp::ZIPKIN_SHARED, Value::Bool(true));
+        }
         if self.timestamp == 0 {
             tags.set("otel.zipkin.absentField.startTime", Value::Bool(true));
         }

@@ -12,7 +12,7 @@ use super::{ExplainError, ExplainRequest};
 use crate::aggregator::{Aggregator, Identity};
 use crate::instance::limits;
 use crate::processors::Processors;
-use crate::processors::service_graphs::{EdgeStore, MatchEvent};
+use crate::processors::service_graphs::{EdgeStore, LATE_MS, MatchEvent};
 use crate::push_processing::ProcessedPush;
 use crate::single_span_requests::SingleSpan;
 use crate::span_ledger::Ledger;
@@ -60,6 +60,7 @@ impl Sandbox {
         let wait = u64::try_from(wait).unwrap_or(u64::MAX);
         let later = last_ns
             .saturating_add(wait)
+            .saturating_add(LATE_MS.unsigned_abs() * 1_000_000)
             .saturating_add(NANOS_PER_SECOND);
         self.now_ms.set((later / 1_000_000) as i64);
         self.aggregator.expire_edges(self.now_ms.get())

@@ -9,6 +9,7 @@ use proto::cluster::{AppliedIncrements, HomeAnswer, HomeOutcome, Increments};
 use telemetry::error_chain;
 
 use super::calls::{Ticket, answer};
+use super::shared_targets;
 use super::tenant_home::{Pause, Step};
 use crate::instance::Instance;
 
@@ -46,6 +47,7 @@ impl Step<'_> {
                 true => increments.clone(),
                 false => self.for_any_version(increments.clone()),
             };
+            let increments = self.with_targets(&home, increments);
             self.send(&home, Kind::Increments(increments), ticket);
             self.entry.as_helper.is_sending = true;
         }
@@ -120,6 +122,7 @@ impl Step<'_> {
             helper.unconfirmed.pop_front();
             helper.home = Some(Arc::clone(by));
             helper.waiting_since = None;
+            self.take_targets(answer);
         } else {
             // Only the first generator keeps asking who the home is. Others could refer to each other forever.
             helper.home =
@@ -133,10 +136,11 @@ impl Step<'_> {
     pub(super) fn answer_increments(&mut self, increments: &Increments) -> HomeAnswer {
         if let Some(home) = self.home() {
             self.apply_increments(&home, increments);
-            return HomeAnswer {
+            let accepted = HomeAnswer {
                 converts_buckets: true,
                 ..answer(HomeOutcome::Accepted, self.highest_term())
             };
+            return shared_targets::exchange(&home, increments, accepted);
         }
         self.start_as_invited();
         HomeAnswer {
@@ -160,6 +164,7 @@ impl Step<'_> {
             spans,
             registry,
             original_registry,
+            ..
         } = increments;
         let registry = match original_registry.is_empty() {
             true => registry,

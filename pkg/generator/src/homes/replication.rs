@@ -317,6 +317,7 @@ impl Step<'_> {
             let state = TenantState {
                 registry: Bytes::copy_from_slice(&state.registry),
                 pushes: Bytes::copy_from_slice(&state.pushes),
+                learned: Bytes::copy_from_slice(&state.learned),
                 ..state
             };
             self.store_copy(state, Some((Arc::clone(sender), incarnation)), 0);

@@ -221,6 +221,7 @@ mod tests {
                     names: vec!["a".to_owned()],
                     values: vec!["b".to_owned()],
                 }),
+                ..TenantState::default()
             }),
             increments: vec![Increments {
                 source,

@@ -14,6 +14,7 @@ use ring::Shard;
 use super::calls::Ticket;
 use super::cluster_view::ClusterView;
 use super::replication::{Copying, StoredCopy};
+use super::shared_targets::SharedTargets;
 use super::takeover::Attempt;
 use super::{HomeState, Homes, shard_settings};
 use crate::instance::Instance;
@@ -105,6 +106,7 @@ pub(super) struct AsHelper {
     pub(super) converting_home: Option<(Arc<str>, u64)>,
     /// Increments that no home has confirmed, oldest first.
     pub(super) unconfirmed: VecDeque<Increments>,
+    pub(super) targets: SharedTargets,
     pub(super) is_sending: bool,
     pub(super) send_pause: Pause,
     pub(super) take_pause: Pause,

@@ -70,6 +70,7 @@ impl Role<'_> {
             registry: registry.into(),
             pushes: pushes.unwrap_or_default().into(),
             labels,
+            learned: self.0.learned_targets().export(),
             ..TenantState::default()
         }
     }
@@ -123,6 +124,7 @@ impl Role<'_> {
                 registry.set_limits(limits);
                 self.replace_registry(registry);
                 instance.resume(&header);
+                instance.learned_targets().import(&state.learned);
                 let labels = state.labels.clone();
                 *collector.labels.lock() =
                     labels.map(|it| it.names.into_iter().zip(it.values).collect());

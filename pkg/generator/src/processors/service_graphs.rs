@@ -4,47 +4,62 @@
 //! Each span of a call becomes a half-edge. The edge store matches the two half-edges of a call,
 //! and the complete edge updates the metrics.
 
+mod address;
+mod database_names;
 mod edge;
 mod edge_store;
 mod edge_updates;
 mod expiry;
 mod explain;
+mod external_nodes;
 mod half_edge;
 mod half_edge_snapshot;
 mod half_edge_transfer;
+mod knowledge;
 mod label_cache;
+mod label_writing;
+mod late_counterparts;
+mod learned_targets;
+mod local_parents;
 mod matching;
 mod metric_schema;
+mod nested_clients;
 mod nested_consumers;
 mod outcome_recorder;
+mod parent_history;
+mod parent_log;
 mod peer_names;
 mod pending_spans;
 mod shard;
 mod shared_roots;
 mod span_index;
 mod span_links;
+mod span_roles;
+mod targets;
+mod unpaired_calls;
 
-use model::LabelSetBuf;
 use otlp::{AnyValue, Span};
-use overrides::{Processor, TenantConfig};
-use registry::{InvalidLabels, KeyHasher, LaneKey, MetricKind};
+use overrides::{EdgeSide, Processor, SpanNameSanitization, TenantConfig};
+use registry::{KeyHasher, LaneKey, MetricKind};
 
 pub(crate) use self::edge::EdgeLabels;
-use self::edge::{Connection, Observed};
-use self::edge_store::max_settled;
+use self::edge::Observed;
 pub(crate) use self::edge_store::{EdgeRules, EdgeStore};
+use self::edge_store::{max_settled, per_shard};
 pub(crate) use self::edge_updates::EdgeUpdates;
 pub(crate) use self::half_edge::HalfEdge;
-use self::half_edge::Role;
+use self::half_edge::{Role, SideLabels};
 pub use self::half_edge_transfer::EdgeTransfer;
 pub(crate) use self::half_edge_transfer::ReceivedHalfEdges;
 pub(crate) use self::label_cache::SpanIdSharing;
 pub(crate) use self::outcome_recorder::{MatchEvent, MatchedSpan};
 use self::peer_names::Peers;
+use self::span_roles::{SpanRoles, kind};
+pub(crate) use self::unpaired_calls::LATE_MS;
 use crate::attributes::{KeyIndex, KeySet, Values, WantedKeys};
 use crate::histogram_kind::histogram_kind;
 use crate::id_padding::padded;
-use crate::labels::{LabelLimits, LabelWriter, ReservedNames, label_name};
+use crate::labels::{LabelLimits, ReservedNames, label_name};
 use crate::lane_key_encoding::{key_of_settings, write_raw};
 use crate::span_filter::SpanFilter;
 use crate::span_multiplier::SpanMultiplier;
@@ -55,18 +70,18 @@ const SERVICE: &str = "service.name";
 const PEER: &str = "peer.name";
 const DATABASE: &str = "db.name";
 const QUEUE: &str = "queue.name";
-/// The service that consumed a message. Only saved producers have it, if more consumers can follow.
+/// The queue, if it becomes a node only for messages that lack their producer or their consumer.
+const SPARE_QUEUE: &str = "queue.spare";
+const SPAN_NAME: &str = "span.name";
+/// The service that a saved client span has called, if more server spans can follow.
 const CONSUMED_BY: &str = "consumed.by";
 
-/// Labels that a configured dimension cannot use: its label gets the prefix `__`. The first one is
-/// only reserved with `enable_failed_label`.
-const INTRINSIC_LABELS: [&str; 5] = [
-    "failed",
-    "client",
-    "server",
-    "connection_type",
-    "virtual_node",
-];
+/// Labels that a configured dimension cannot use: its label gets the prefix `__`. So do the labels
+/// that settings add.
+const INTRINSIC_LABELS: [&str; 4] = ["client", "server", "connection_type", "virtual_node"];
+
+/// The node for the callees beyond `max_external_nodes`.
+const OTHER_NODE: &str = "other";
 
 /// The service-graphs processor of one tenant.
 #[derive(Debug)]
@@ -76,13 +91,16 @@ pub(crate) struct ServiceGraphs {
     service_name: KeyIndex,
     dimensions: Vec<Dimension>,
     peers: Peers,
+    /// Empty with `count_unpaired_calls`, which looks for a better name first.
     unknown_server_name: String,
     limits: LabelLimits,
     latency: MetricKind,
     has_prefix: bool,
     has_virtual_node_label: bool,
-    /// The attributes that say what a span does with a message. Empty without `use_span_links`.
-    operations: Vec<KeyIndex>,
+    /// The sides whose span names are labels, and whether these names are sanitized.
+    span_names: Vec<EdgeSide>,
+    sanitizes_names: bool,
+    roles: SpanRoles,
     rules: EdgeRules,
     hasher: KeyHasher,
     /// The first part of the keys of half-edges in the label cache.
@@ -131,11 +149,16 @@ impl ServiceGraphs {
         }
         let settings = &config.service_graphs;
         let limits = LabelLimits::new(&config.registry);
-        let [_, without_failed @ ..] = &INTRINSIC_LABELS;
-        let reserved = match settings.enable_failed_label {
-            true => ReservedNames::new(&INTRINSIC_LABELS, &config.registry),
-            false => ReservedNames::new(without_failed, &config.registry),
-        };
+        let span_names = settings.span_name_labels.clone();
+        let mut own = INTRINSIC_LABELS.to_vec();
+        own.extend(settings.enable_failed_label.then_some("failed"));
+        own.extend(
+            span_names
+                .iter()
+                .copied()
+                .map(label_writing::span_name_label),
+        );
+        let reserved = ReservedNames::new(&own, &config.registry);
         let label = |name: &str| label_name(name, &reserved, limits);
         let dimensions: Vec<_> = settings
             .dimensions
@@ -148,15 +171,22 @@ impl ServiceGraphs {
             })
             .collect();
         let peers = Peers::new(settings, wanted);
-        let unknown_server_name = settings.unknown_server_name.clone();
+        let mut unknown_server_name = settings.unknown_server_name.clone();
+        let unknown_node = (settings.count_unpaired_calls && !unknown_server_name.is_empty())
+            .then(|| SideLabels::of_node(&std::mem::take(&mut unknown_server_name)));
+        let sanitizes_names =
+            config.registry.span_name_sanitization == SpanNameSanitization::Enabled;
+        let names = (&span_names, sanitizes_names);
         let has_prefix = settings.enable_client_server_prefix;
         let has_virtual_node_label = settings.enable_virtual_node_label;
         let observed = Observed {
             absent_side: settings.observe_absent_side,
             messaging_latency: settings.enable_messaging_system_latency_histogram,
             database_server: settings.database_wait_for_server,
+            http_status: settings.use_http_status,
         };
-        let sides_key = key_of_settings(&(&dimensions, &peers, &unknown_server_name, limits));
+        let sides_key =
+            key_of_settings(&(&dimensions, &peers, &unknown_server_name, limits, names));
         Some(Self {
             filter: SpanFilter::new(&settings.filter_policies, wanted),
             multiplier: SpanMultiplier::new(
@@ -172,6 +202,12 @@ impl ServiceGraphs {
                 any_kind: settings.pair_any_span_kind,
                 bridge: settings.bridge_internal_spans,
                 links: settings.use_span_links,
+                count_unpaired: settings.count_unpaired_calls,
+                max_late: per_shard(settings.max_late_items),
+                max_external_nodes: usize::try_from(settings.max_external_nodes)
+                    .unwrap_or(usize::MAX),
+                unknown_node,
+                other_node: SideLabels::of_node(OTHER_NODE),
                 observed,
                 has_failed_label: settings.enable_failed_label,
                 count_lost: settings.enable_unpaired_metrics,
@@ -180,6 +216,7 @@ impl ServiceGraphs {
                     has_prefix,
                     has_virtual_node_label,
                     observed,
+                    &span_names,
                 )),
             },
             dimensions,
@@ -189,7 +226,9 @@ impl ServiceGraphs {
             latency: histogram_kind(config, &settings.histogram_buckets),
             has_prefix,
             has_virtual_node_label,
-            operations: span_links::operation_keys(settings.use_span_links, wanted),
+            span_names,
+            sanitizes_names,
+            roles: SpanRoles::new(settings, wanted),
             hasher: KeyHasher::new(),
             sides_key,
         })
@@ -231,20 +270,20 @@ impl ServiceGraphs {
         scratch: &mut Vec<u8>,
         is_weight_invalid: &mut bool,
     ) -> Outcome {
-        // `SpanKind` in OTLP: internal is 1, server 2, client 3, producer 4, consumer 5.
-        let kind = match span.kind {
-            3 if self.rules.links => self.kind_of_client(span, values),
-            kind => kind,
-        };
+        let has_peer = || self.peers.callee(values).is_some();
+        let kind = self.roles.kind(span, values, has_peer);
         let (role, is_messaging) = match kind {
-            2 => (Role::Server, false),
-            3 => (Role::Client, false),
-            4 => (Role::Client, true),
-            5 => (Role::Server, true),
-            0 | 1 if self.rules.any_kind && resource.has_service => (Role::Internal, false),
-            1 if self.rules.bridge => (Role::Internal, false),
+            kind::SERVER => (Role::Server, false),
+            kind::CLIENT => (Role::Client, false),
+            kind::PRODUCER => (Role::Client, true),
+            kind::CONSUMER => (Role::Server, true),
+            kind::UNSPECIFIED | kind::INTERNAL if self.rules.any_kind && resource.has_service => {
+                (Role::Internal, false)
+            }
+            kind::INTERNAL if self.rules.bridge => (Role::Internal, false),
             _ => return Outcome::OtherKind,
         };
+        let response = self.roles.response(values);
         let parent_span_id = padded(span.parent_span_id);
         let duration_ns = span.duration_nanos();
         let mut half = HalfEdge {
@@ -253,15 +292,11 @@ impl ServiceGraphs {
             parent_span_id,
             role,
             is_messaging,
-            has_queue: false,
-            is_database: false,
-            is_nameless_database: false,
-            is_root: false,
-            is_already_counted: false,
-            is_failed: span.status_code == 2,
+            shares_id: kind == kind::SERVER && self.roles.shares_id(values),
+            is_poll: kind == kind::CONSUMER && self.roles.is_poll(span, values),
+            response,
+            is_failed: self.roles.is_failed(span, values, response),
             is_sampled: span.is_sampled(),
-            is_filtered: false,
-            labels: LaneKey::default(),
             duration_ns,
             boundary_ns: match role {
                 Role::Client => span.end_time_unix_nano,
@@ -270,7 +305,7 @@ impl ServiceGraphs {
                 }
             },
             weight: 1.0,
-            source: 0,
+            ..HalfEdge::default()
         };
         if role == Role::Internal && !self.rules.any_kind {
             half.is_already_counted = true;
@@ -279,7 +314,7 @@ impl ServiceGraphs {
         if !resource.has_service {
             return Outcome::NoService;
         }
-        let is_linked = self.rules.links && kind == 5 && span_links::has_any(*span);
+        let is_linked = self.rules.links && kind == kind::CONSUMER && span_links::has_any(*span);
         half.is_root = role == Role::Server && parent_span_id == [0; 8] && !is_linked;
         half.is_filtered = !self.filter.admits(span, values);
         if !half.is_filtered {
@@ -287,154 +322,13 @@ impl ServiceGraphs {
                 .multiplier
                 .weight(span, values)
                 .or_one(is_weight_invalid);
-            self.write_side_key((values, keys), resource, &mut half, scratch);
+            self.write_side_key(span, (values, keys), resource, &mut half, scratch);
             half.labels = self.hasher.key(scratch);
         }
         if is_linked {
             Outcome::Linked(half)
         } else {
             Outcome::Half(half)
-        }
-    }
-
-    #[inline]
-    fn write_side_key(
-        &self,
-        (values, keys): (Values<'_, '_>, KeySet),
-        resource: ResourceSide,
-        half: &mut HalfEdge,
-        scratch: &mut Vec<u8>,
-    ) {
-        scratch.clear();
-        scratch.extend_from_slice(&resource.key.to_bytes());
-        let is_root = u8::from(half.is_root);
-        scratch.push(half.role as u8 | is_root << 2 | u8::from(half.is_messaging) << 3);
-        for dimension in &self.dimensions {
-            // A value of the resource takes precedence, and is already in its part of the key.
-            if values.in_resource(dimension.key).is_none() {
-                write_raw(values.in_span(dimension.key), scratch);
-            }
-        }
-        let has_peer = half.role == Role::Client || half.is_root;
-        if !resource.has_database && !keys.intersects(self.peers.keys()) {
-            // Nothing names the other side, as with most spans.
-            if has_peer {
-                write_raw(None, scratch);
-            }
-            return;
-        }
-        if has_peer {
-            write_raw(self.peer(half, values), scratch);
-        }
-        if half.is_messaging
-            && let Some(queue) = self.peers.queue(values)
-        {
-            half.has_queue = true;
-            write_raw(Some(queue), scratch);
-        }
-        if half.role == Role::Client
-            && let Some(database) = self.peers.database(values)
-        {
-            half.is_database = database.is_named();
-            half.is_nameless_database = !half.is_database;
-            half.has_queue &= !half.is_database;
-            database.write_key(scratch);
-        }
-    }
-
-    /// Returns the name that a span has for the other side of its call.
-    #[inline]
-    fn peer<'a>(&self, half: &HalfEdge, values: Values<'_, 'a>) -> Option<AnyValue<'a>> {
-        match half.role {
-            Role::Client => self.peers.callee(values),
-            Role::Server | Role::Internal => self.peers.caller(values),
-        }
-    }
-
-    /// Writes the labels that a half-edge contributes to its edge.
-    pub(crate) fn describe(
-        &self,
-        half: &HalfEdge,
-        values: Values<'_, '_>,
-        labels: &mut LabelSetBuf,
-    ) -> Result<(), InvalidLabels> {
-        // Names need no limit here: they are constants, or were truncated before.
-        let limits = LabelLimits {
-            name: 0,
-            ..self.limits
-        };
-        let mut writer = LabelWriter::new(labels, limits);
-        writer.value(SERVICE, values.in_resource(self.service_name))?;
-        for dimension in &self.dimensions {
-            writer.value(&dimension.label, values.dimension(dimension.key))?;
-        }
-        if half.role == Role::Client || half.is_root {
-            match self.peer(half, values) {
-                None if half.role == Role::Client => writer.text(PEER, &self.unknown_server_name),
-                peer => writer.value(PEER, peer)?,
-            }
-        }
-        if half.has_queue {
-            writer.value(QUEUE, self.peers.queue(values))?;
-        }
-        if half.role == Role::Client
-            && let Some(database) = self.peers.database(values)
-        {
-            database.write_label(DATABASE, &mut writer)?;
-        }
-        Ok(())
-    }
-
-    /// Writes the labels of an edge.
-    pub(crate) fn edge_labels(&self, edge: &EdgeLabels, labels: &mut LabelSetBuf) {
-        let of = |side: &'_ Option<half_edge::SharedLabels>, name: &str| -> String {
-            side.as_ref()
-                .map_or_else(String::new, |side| side.get(name).to_owned())
-        };
-        let mut writer = LabelWriter::new(labels, self.limits);
-        for dimension in &self.dimensions {
-            let client = of(&edge.client, &dimension.label);
-            let server = of(&edge.server, &dimension.label);
-            if self.has_prefix {
-                writer.text(&dimension.client_label, &client);
-                writer.text(&dimension.server_label, &server);
-            } else {
-                writer.text(
-                    &dimension.label,
-                    if server.is_empty() { &client } else { &server },
-                );
-            }
-        }
-        let mut client = of(&edge.client, SERVICE);
-        let mut server = of(&edge.server, SERVICE);
-        match edge.connection {
-            Connection::VirtualClient => {
-                client = of(&edge.server, PEER);
-                if client.is_empty() {
-                    "user".clone_into(&mut client);
-                }
-            }
-            Connection::VirtualServer => server = of(&edge.client, PEER),
-            Connection::ToQueue => server = of(&edge.client, QUEUE),
-            Connection::FromQueue => {
-                client = of(&edge.server, QUEUE);
-                if client.is_empty() {
-                    client = of(&edge.client, QUEUE);
-                }
-            }
-            Connection::Database if server.is_empty() || !self.rules.observed.database_server => {
-                server = of(&edge.client, DATABASE);
-            }
-            Connection::Database | Connection::Direct | Connection::Messaging => {}
-        }
-        writer.text("client", &client);
-        writer.text("server", &server);
-        writer.text("connection_type", edge.connection.label());
-        if self.has_virtual_node_label {
-            writer.text("virtual_node", edge.connection.virtual_node());
-        }
-        if let Some(is_failed) = edge.is_failed {
-            writer.text("failed", if is_failed { "true" } else { "false" });
         }
     }
 }

@@ -22,3 +22,4 @@ mod spooling_generator;
 mod tempo_push_service;
 mod tenant_deletion;
 mod tenant_overview;
+mod unpaired_calls;

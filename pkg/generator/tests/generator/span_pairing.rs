@@ -17,7 +17,7 @@ use crate::service_graphs::{
 type Spans = Vec<(&'static str, Span)>;
 
 /// Returns all permutations of `0..count`.
-fn orders(count: usize) -> Vec<Vec<usize>> {
+pub(crate) fn orders(count: usize) -> Vec<Vec<usize>> {
     if count == 0 {
         return vec![Vec::new()];
     }
@@ -56,7 +56,7 @@ async fn assert_edges(
 }
 
 impl Harness {
-    fn push_together(&self, spans: impl IntoIterator<Item = (&'static str, Span)>) {
+    pub(crate) fn push_together(&self, spans: impl IntoIterator<Item = (&'static str, Span)>) {
         let mut whole = ExportTraceServiceRequest::default();
         for (service, span) in spans {
             let single = request(&[("service.name", service)], vec![span]);

@@ -23,6 +23,20 @@ pub struct ServiceGraphsConfig {
     pub max_items: u64,
     /// Accepted for compatibility; one timer expires all edges. Has no effect.
     pub workers: u64,
+    /// Whether a call counts if only one side has a span when `wait` is over. Its callee is the
+    /// service that earlier calls showed behind the same target, or else an external node. Nested
+    /// client spans then are one call. Default: true; false with `compatibility: tempo`.
+    pub count_unpaired_calls: bool,
+    /// Maximum number of spans that are kept for ten minutes after `wait`, so that a late counterpart
+    /// does not count again. Beyond it, the oldest ones are forgotten. Default: 250,000.
+    pub max_late_items: u64,
+    /// Maximum number of external nodes that are named by their host. One service can bring a quarter
+    /// of them. Further ones share the node `other`. Default: 200.
+    pub max_external_nodes: u64,
+    /// Whether a span without a status fails by an HTTP status code from 500 or the attribute `error`,
+    /// and a call does not fail by a response that its client did not get. Default: true; false with
+    /// `compatibility: tempo`.
+    pub use_http_status: bool,
     /// Upper bounds of the latency histogram buckets, in seconds. Default: 0.002, 0.005, 0.01, 0.025,
     /// 0.05, and 0.1 to 12.8, each twice the one before; with `compatibility: tempo` only those from
     /// 0.1.
@@ -32,6 +46,9 @@ pub struct ServiceGraphsConfig {
     pub has_default_buckets: bool,
     /// Attributes that become labels. Default: none.
     pub dimensions: Vec<String>,
+    /// Sides whose span names become the labels `client_span_name` and `server_span_name`. Default:
+    /// none.
+    pub span_name_labels: Vec<EdgeSide>,
     /// Whether each dimension becomes two labels, with the prefixes `client_` and `server_`.
     /// Default: false.
     pub enable_client_server_prefix: bool,
@@ -56,8 +73,12 @@ pub struct ServiceGraphsConfig {
     /// Whether `peer.service` and the server's address name a database before
     /// `database_name_attributes` do. Default: true.
     pub name_databases_by_peer: bool,
-    /// Name of the virtual node for a client span that has neither a server span nor one of
-    /// `peer_attributes`. Default: empty, which discards the span as unpaired.
+    /// Whether a database without `peer.service` is named by its system, its own name and its host, such
+    /// as `postgresql/shop@db-1`. Default: true; false with `compatibility: tempo`.
+    pub name_databases_by_system: bool,
+    /// Name of the virtual node for a client span without a server span, if nothing else names its
+    /// callee. Empty discards the span as unpaired. Default: `unknown`; empty with `compatibility:
+    /// tempo`.
     pub unknown_server_name: String,
     /// Attribute with the sampling rate, as in span metrics; empty for none.
     pub span_multiplier_key: String,
@@ -80,9 +101,19 @@ pub struct ServiceGraphsConfig {
     /// are used. Default: true; false with `compatibility: tempo`.
     pub use_span_links: bool,
     /// Whether a span counts as a request if its parent span is in another service, whatever the
-    /// span kinds are. All spans then wait for their counterpart, which takes more memory. Default:
+    /// span kinds are. Default:
     /// true; false with `compatibility: tempo`.
     pub pair_any_span_kind: bool,
+}
+
+/// One side of an edge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum EdgeSide {
+    /// The caller.
+    Client,
+    /// The callee.
+    Server,
 }
 
 impl ServiceGraphsConfig {
@@ -96,6 +127,10 @@ impl ServiceGraphsConfig {
             };
         }
         tempo!(histogram_buckets: tempo_buckets());
+        tempo!(count_unpaired_calls: false);
+        tempo!(use_http_status: false);
+        tempo!(name_databases_by_system: false);
+        tempo!(unknown_server_name: String::new());
         tempo!(use_span_links: false);
         tempo!(pair_any_span_kind: false);
     }
@@ -108,9 +143,14 @@ impl Default for ServiceGraphsConfig {
             wait: Duration::from_secs(10),
             max_items: 1_000_000,
             workers: 10,
+            count_unpaired_calls: true,
+            max_late_items: 250_000,
+            max_external_nodes: 200,
+            use_http_status: true,
             histogram_buckets: [&FAST_BUCKETS[..], &tempo_buckets()].concat(),
             has_default_buckets: true,
             dimensions: Vec::new(),
+            span_name_labels: Vec::new(),
             enable_client_server_prefix: false,
             enable_messaging_system_latency_histogram: false,
             enable_virtual_node_label: false,
@@ -119,7 +159,8 @@ impl Default for ServiceGraphsConfig {
             peer_attributes: names(["peer.service", "db.name", "db.system"]),
             database_name_attributes: names(["db.namespace", "db.name", "db.system"]),
             name_databases_by_peer: true,
-            unknown_server_name: String::new(),
+            name_databases_by_system: true,
+            unknown_server_name: "unknown".to_owned(),
             span_multiplier_key: String::new(),
             enable_tracestate_span_multiplier: false,
             filter_policies: Vec::new(),

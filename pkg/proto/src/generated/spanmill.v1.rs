@@ -96,6 +96,10 @@ pub struct HomeAnswer {
     pub published: ::core::option::Option<StateVersion>,
     #[prost(bool, tag = "6")]
     pub converts_buckets: bool,
+    #[prost(uint64, tag = "7")]
+    pub learned_version: u64,
+    #[prost(bytes = "bytes", tag = "8")]
+    pub learned: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateVersion {
@@ -116,6 +120,8 @@ pub struct TenantState {
     pub pushes: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "5")]
     pub labels: ::core::option::Option<ExternalLabels>,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub learned: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExternalLabels {
@@ -149,6 +155,10 @@ pub struct Increments {
     pub registry: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "6")]
     pub original_registry: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "7")]
+    pub learned_version: u64,
+    #[prost(bytes = "bytes", tag = "8")]
+    pub learned: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SavedHome {

@@ -44,6 +44,7 @@ fn span(bytes: &[u8]) -> Result<ZipkinSpan<'_>, WireError> {
             9 => span.remote = endpoint(value.bytes(number)?)?,
             10 => span.annotations.push(annotation(value.bytes(number)?)?),
             11 => tag(value.bytes(number)?, &mut span.tags)?,
+            13 => span.is_shared = value.varint(number)? != 0,
             _ => {}
         }
     }

@@ -1,6 +1,7 @@
 //! Decodes Zipkin's JSON of version 2.
 
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use super::super::otlp_output::{LimitedList, SpanKind};
 use super::ZipkinSpan;
@@ -21,6 +22,9 @@ struct SpanJson<'a> {
     name: Str<'a>,
     timestamp: Micros,
     duration: Micros,
+    /// Any value, because a wrong type here should not cost the span.
+    #[serde(borrow)]
+    shared: Option<&'a RawValue>,
     #[serde(borrow)]
     local_endpoint: Option<EndpointJson<'a>>,
     #[serde(borrow)]
@@ -51,6 +55,9 @@ pub(super) fn span(text: &str) -> serde_json::Result<ZipkinSpan<'_>> {
         id: json.id.id(),
         parent_id: json.parent_id.id(),
         kind: kind(&json.kind.0),
+        is_shared: json
+            .shared
+            .is_some_and(|it| it.get().trim_matches('"') == "true"),
         name: json.name.text(),
         timestamp: json.timestamp.0,
         duration: json.duration.0,

@@ -4,6 +4,7 @@
 use registry::{KeyHasher, LaneKey, MAX_METRICS, Update};
 
 use super::half_edge::{HalfEdge, Role, SharedLabels};
+use super::span_roles::Response;
 
 const NANOS_PER_SECOND: f64 = 1e9;
 
@@ -12,11 +13,13 @@ const NANOS_PER_SECOND: f64 = 1e9;
 pub(crate) enum Connection {
     /// A call.
     Direct,
+    /// A call without a server span, to the service that earlier calls showed behind its target.
+    Learned,
     /// A message from a producer directly to a consumer, if the settings do not show queues.
     Messaging,
-    /// From a producer to a queue, if the settings show queues as nodes.
+    /// From a producer to a queue, if queues are nodes or no consumer came.
     ToQueue,
-    /// From a queue to a consumer, if the settings show queues as nodes.
+    /// From a queue to a consumer, if queues are nodes or the producer did not come in time.
     FromQueue,
     /// From a client to a database.
     Database,
@@ -30,7 +33,7 @@ impl Connection {
     /// Returns the value of the label `connection_type`.
     pub(super) fn label(self) -> &'static str {
         match self {
-            Self::Direct => "",
+            Self::Direct | Self::Learned => "",
             Self::Messaging | Self::ToQueue | Self::FromQueue => "messaging_system",
             Self::Database => "database",
             Self::VirtualClient | Self::VirtualServer => "virtual_node",
@@ -42,7 +45,12 @@ impl Connection {
         match self {
             Self::VirtualClient => "client",
             Self::VirtualServer => "server",
-            Self::Direct | Self::Messaging | Self::ToQueue | Self::FromQueue | Self::Database => "",
+            Self::Direct
+            | Self::Learned
+            | Self::Messaging
+            | Self::ToQueue
+            | Self::FromQueue
+            | Self::Database => "",
         }
     }
 }
@@ -76,6 +84,8 @@ pub(super) struct Observed {
     pub(super) messaging_latency: bool,
     /// Whether the span of a database itself is observed. Its client then waits for it.
     pub(super) database_server: bool,
+    /// Whether the HTTP status codes of both sides can show that the client has repeated a request.
+    pub(super) http_status: bool,
 }
 
 /// Returns the connection between a client span and its server span.
@@ -132,11 +142,18 @@ impl<'h> Edge<'h> {
     }
 
     /// Returns whether the call failed on either side.
-    pub(super) fn is_failed(&self) -> bool {
-        self.sides()
-            .into_iter()
-            .flatten()
-            .any(|half| half.is_failed)
+    pub(super) fn is_failed(&self, observed: Observed) -> bool {
+        match self.sides() {
+            // The client got another response than this server span sent: its library has retried.
+            [Some(client), Some(server)]
+                if server.response == Response::ServerError
+                    && client.response == Response::Success
+                    && observed.http_status =>
+            {
+                client.is_failed
+            }
+            sides => sides.into_iter().flatten().any(|half| half.is_failed),
+        }
     }
 
     /// Returns the update of the edge's metrics.
@@ -181,7 +198,7 @@ impl<'h> Edge<'h> {
             _ => f64::NAN,
         };
         let mut values = [f64::NAN; MAX_METRICS];
-        let failed = if self.is_failed() {
+        let failed = if self.is_failed(observed) {
             last.weight
         } else {
             f64::NAN
@@ -204,7 +221,9 @@ impl<'h> Edge<'h> {
 
 impl EdgeLabels {
     fn key(&self, settings_key: LaneKey) -> LaneKey {
-        let of = |side: &Option<SharedLabels>| side.as_ref().map_or([0; 16], |l| l.key.to_bytes());
+        let of = |side: &Option<SharedLabels>| {
+            side.as_ref().map_or([0; 16], |l| l.series_key.to_bytes())
+        };
         let mut bytes = [0; 49];
         let parts = [settings_key.to_bytes(), of(&self.client), of(&self.server)];
         if let Some((last, keys)) = bytes.split_last_mut() {

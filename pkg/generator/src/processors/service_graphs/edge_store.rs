@@ -4,18 +4,21 @@
 //! locks each shard once. Nothing is allocated for a single span, because ids are fixed-size arrays
 //! and spans with the same labels share them.
 
+use std::io::BufRead;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use model::LabelSetBuf;
 use parking_lot::Mutex;
-use registry::{InvalidLabels, KeyHasher, LaneKey};
+use registry::{InvalidLabels, KeyHasher, LaneKey, RestoreError};
 use telemetry::Expected as _;
 
 use super::edge::Observed;
 use super::edge_updates::EdgeUpdates;
-use super::half_edge::{HalfEdge, TraceHash};
+use super::half_edge::{HalfEdge, SharedLabels, TraceHash};
+use super::knowledge::Knowledge;
 use super::label_cache::{LabelCache, SpanIdSharing};
+use super::local_parents;
 use super::matching::Matcher;
 use super::outcome_recorder::OutcomeRecorder;
 use super::pending_spans::PendingSpan;
@@ -28,7 +31,7 @@ const SHARDS: usize = 32;
 const SETTLED_SHARE: usize = 4;
 
 /// The tenant's settings for matching spans.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(crate) struct EdgeRules {
     pub(super) wait_ms: i64,
     pub(super) max_items: i64,
@@ -41,12 +44,35 @@ pub(crate) struct EdgeRules {
     pub(super) bridge: bool,
     /// `use_span_links`: whether the links of consumers are calls.
     pub(super) links: bool,
+    /// `count_unpaired_calls`: whether a call counts if only one side reports it.
+    pub(super) count_unpaired: bool,
+    /// The most spans in a shard that are kept after `wait`.
+    pub(super) max_late: usize,
+    pub(super) max_external_nodes: usize,
+    /// The callee of client spans that name none, if they count, and of those beyond `max_external_nodes`.
+    pub(super) unknown_node: Option<SharedLabels>,
+    pub(super) other_node: SharedLabels,
     pub(super) observed: Observed,
     /// Whether spans without a counterpart, or without room in the store, have metrics.
     pub(super) count_lost: bool,
     /// Whether edges have the label `failed`.
     pub(super) has_failed_label: bool,
     pub(super) settings_key: LaneKey,
+}
+
+impl EdgeRules {
+    /// Returns whether it matters in which service the parent of any span is.
+    #[inline]
+    pub(super) fn keeps_parents(&self) -> bool {
+        self.any_kind || self.count_unpaired
+    }
+}
+
+/// Returns the part of a limit that each shard has.
+pub(super) fn per_shard(limit: u64) -> usize {
+    usize::try_from(limit)
+        .unwrap_or(usize::MAX)
+        .div_ceil(SHARDS)
 }
 
 /// Returns the most settled spans for each shard of a store in which `max_items` may wait.
@@ -69,6 +95,8 @@ pub(super) struct Location {
 pub(crate) struct EdgeStore {
     shards: OnceLock<Box<[Mutex<Shard>]>>,
     label_cache: LabelCache,
+    /// Locked after a shard, never before one.
+    knowledge: Mutex<Knowledge>,
     items: AtomicI64,
     waiting_spans: AtomicU64,
     /// Whether half-edges were added since the last expiry, or settled spans remain.
@@ -96,14 +124,15 @@ impl EdgeStore {
     pub(crate) fn size(&self) -> usize {
         let shards = self.shards.get().into_iter().flatten();
         let shards = shards.map(|shard| size_of::<Mutex<Shard>>() + shard.lock().size());
-        self.label_cache.size() + shards.sum::<usize>()
+        let shards: usize = shards.sum();
+        self.label_cache.size() + self.knowledge.lock().size() + shards
     }
 
     /// Adds the half-edges of a push, and returns the edges that they complete. `describe` writes
     /// the labels of a half-edge; it is called only for labels that the cache does not have.
     pub(crate) fn offer(
         &self,
-        halves: &[HalfEdge],
+        halves: &mut [HalfEdge],
         rules: &EdgeRules,
         now_ms: i64,
         describe: impl FnMut(&HalfEdge, &mut LabelSetBuf) -> Result<(), InvalidLabels>,
@@ -117,7 +146,13 @@ impl EdgeStore {
         self.is_used.store(true, Ordering::Relaxed);
         let first = self.recording.get().map_or(0, OutcomeRecorder::next);
         let order = Order::of(halves);
-        let mut labels = self.label_cache.of(halves, self.items(), describe);
+        let knowledge = rules.count_unpaired.then_some(&self.knowledge);
+        let mut labels = (self.label_cache).of(halves, (self.items(), knowledge), describe);
+        if rules.keeps_parents() {
+            let traces = order.halves.iter().map(|(trace, _)| *trace);
+            local_parents::mark(halves, &labels, traces, rules.count_unpaired);
+        }
+        let halves = &*halves;
         edges.learn_shared_roots(halves, &labels);
         let used = self.shards().iter().zip(order.first);
         let used = used.filter(|(_, start)| *start != END);
@@ -144,8 +179,8 @@ impl EdgeStore {
                 max_waiting: room + before.items,
             };
             // Expired spans may take up the room that this push needs.
-            if room < halves.len() as i64 {
-                matcher.expire();
+            if room < halves.len() as i64 && !matcher.shard.has_just_searched(now_ms) {
+                matcher.expire(&mut self.knowledge.lock());
             }
             for (position, &(mut half), hash) in order.list(start, halves) {
                 let labels = labels.get_mut(position).map(std::mem::take);
@@ -159,16 +194,21 @@ impl EdgeStore {
             }
             self.count(before, &shard);
         }
-        self.finish(edges, rules)
+        self.finish(edges, rules, now_ms)
     }
 
-    /// Removes the spans whose waiting time is over. They become edges to virtual nodes, or are
-    /// discarded as unpaired.
+    /// Removes the spans whose waiting time is over. They count alone, or are discarded as unpaired.
     pub(crate) fn expire(&self, rules: &EdgeRules, now_ms: i64) -> EdgeUpdates {
         let mut edges = self.edges();
         let is_used = self.is_used.swap(false, Ordering::Relaxed);
         if self.items() == 0 && !is_used {
             return edges;
+        }
+        {
+            let mut knowledge = self.knowledge.lock();
+            knowledge.maintain(rules, now_ms);
+            self.is_used
+                .fetch_or(knowledge.targets.has_pending(), Ordering::Relaxed);
         }
         for shard in self.shards() {
             let mut shard = shard.lock();
@@ -180,7 +220,7 @@ impl EdgeStore {
                 now_ms,
                 max_waiting: 0,
             };
-            matcher.expire();
+            matcher.expire(&mut self.knowledge.lock());
             shard.shrink();
             if !shard.is_empty() {
                 self.is_used.store(true, Ordering::Relaxed);
@@ -188,7 +228,7 @@ impl EdgeStore {
             self.count(before, &shard);
         }
         self.label_cache.forget_unused();
-        self.finish(edges, rules)
+        self.finish(edges, rules, now_ms)
     }
 
     fn edges(&self) -> EdgeUpdates {
@@ -198,8 +238,13 @@ impl EdgeStore {
         }
     }
 
-    /// Completes the edges of expired spans, and stores which services share span ids.
-    fn finish(&self, mut edges: EdgeUpdates, rules: &EdgeRules) -> EdgeUpdates {
+    /// Completes the edges of expired spans, and stores what their calls have shown.
+    fn finish(&self, mut edges: EdgeUpdates, rules: &EdgeRules, now_ms: i64) -> EdgeUpdates {
+        if !edges.lessons.is_empty() || !edges.redirected.is_empty() {
+            let lessons = std::mem::take(&mut edges.lessons);
+            let targets = &mut self.knowledge.lock().targets;
+            targets.add(lessons, &edges.redirected, now_ms);
+        }
         if !edges.ended.is_empty() {
             edges.complete_ended(rules);
         }
@@ -220,6 +265,31 @@ impl EdgeStore {
     /// Returns the services that use one span id for both sides of a call.
     pub(crate) fn services_sharing_ids(&self) -> Vec<SpanIdSharing> {
         self.label_cache.services_sharing_ids()
+    }
+
+    /// Returns what the store has learned about targets, for a file or another generator; empty if
+    /// there is nothing.
+    pub(crate) fn learned(&self) -> Vec<u8> {
+        let (knowledge, mut bytes) = (self.knowledge.lock(), Vec::new());
+        if !knowledge.is_empty() {
+            // Writing to memory cannot fail.
+            let _ = knowledge.write(&mut bytes).ok().expected();
+        }
+        bytes
+    }
+
+    /// Returns a number that increases when [`learned`](Self::learned) has news for other generators.
+    pub(crate) fn learned_version(&self) -> u64 {
+        self.knowledge.lock().version()
+    }
+
+    /// Adds what another store has [`learned`](Self::learned).
+    ///
+    /// # Errors
+    ///
+    /// [`RestoreError`] if the bytes are damaged.
+    pub(crate) fn learn(&self, input: impl BufRead, rules: &EdgeRules) -> Result<(), RestoreError> {
+        self.knowledge.lock().merge(input, rules.max_external_nodes)
     }
 
     /// Returns the recorder of what happens to each span, and starts it with the first call.
@@ -370,7 +440,7 @@ mod tests {
         };
         config.service_graphs.bridge_internal_spans = true;
         let processor = ServiceGraphs::new(&config, &mut WantedKeys::default()).unwrap();
-        let halves = [[1; 8], [2; 8]].map(|span_id| {
+        let mut halves = [[1; 8], [2; 8]].map(|span_id| {
             let span = otlp::Span {
                 trace_id: &[1; 16],
                 span_id: &span_id,
@@ -388,7 +458,7 @@ mod tests {
             }
         });
         let store = EdgeStore::default();
-        store.offer(&halves, processor.rules(), 1_000, |_, _| Ok(()));
+        store.offer(&mut halves, processor.rules(), 1_000, |_, _| Ok(()));
         let first = store.places()[0];
         assert!(store.take(first, |_| Some(0)).is_some());
         assert!(store.take(first, |_| Some(0)).is_none());

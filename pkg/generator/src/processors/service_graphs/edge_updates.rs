@@ -6,9 +6,11 @@ use telemetry::Expected as _;
 use super::edge::{Connection, Edge, EdgeLabels};
 use super::edge_store::EdgeRules;
 use super::expiry::ExpiredEdge;
-use super::half_edge::{HalfEdge, SharedLabels};
+use super::half_edge::{HalfEdge, Role, SharedLabels};
 use super::label_cache::SpanIdSharing;
+use super::learned_targets::Lesson;
 use super::outcome_recorder::{MatchEvent, MatchedSpan};
+use super::span_roles::Response;
 use crate::span_ledger::{DiscardReason, Discarded};
 
 /// The results of adding or expiring half-edges: updates for the registry, and discarded spans for
@@ -25,6 +27,10 @@ pub(crate) struct EdgeUpdates {
     pub(crate) discarded: Discarded,
     /// Services for which it became known whether both sides of their calls have the same span id.
     pub(super) ids: Vec<SpanIdSharing>,
+    /// A sample of the calls that show what is behind a target.
+    pub(super) lessons: Vec<Lesson>,
+    /// Calls that reached another service than their target's, by [`HalfEdge::call`].
+    pub(super) redirected: Vec<u64>,
     /// The outcome of each span; `None` if it is not recorded.
     pub(super) events: Option<Vec<MatchEvent>>,
 }
@@ -70,9 +76,79 @@ impl EdgeUpdates {
         }
     }
 
+    /// Records what a pair shows about the client's targets and about the server's parents. `is_first`
+    /// is false if the client span has a server span of another service, too.
+    #[inline]
+    pub(super) fn learn_pair(
+        &mut self,
+        (client, client_labels): (&HalfEdge, &SharedLabels),
+        (server, server_labels): (&HalfEdge, &SharedLabels),
+        is_first: bool,
+    ) {
+        if let Some(history) = &server_labels.parents {
+            history.note_paired();
+        }
+        if client.role != Role::Client || client.is_messaging || client.is_database {
+            return;
+        }
+        if !is_first || server.response == Response::Redirect {
+            self.redirected.push(client.call());
+        } else if client_labels.take_lesson(server_labels.service) {
+            self.lessons.push(Lesson {
+                call: client.call(),
+                client: SharedLabels::clone(client_labels),
+                server: Some(SharedLabels::clone(server_labels)),
+            });
+        }
+    }
+
+    /// Records the address of the database that a client span has called.
+    #[inline]
+    pub(super) fn learn_database(&mut self, client: &SharedLabels) {
+        if client.take_lesson(client.service) {
+            self.lessons.push(Lesson {
+                call: 0,
+                client: SharedLabels::clone(client),
+                server: None,
+            });
+        }
+    }
+
+    /// Adds a server span to a call that was counted by its client span: its duration, and its
+    /// failure if the client saw none.
+    pub(super) fn observe_late_server(
+        &mut self,
+        (client, client_labels): (&HalfEdge, SharedLabels),
+        (server, server_labels): (&HalfEdge, SharedLabels),
+        rules: &EdgeRules,
+    ) {
+        let edge = Edge {
+            connection: Connection::Learned,
+            client: Some(client),
+            server: Some(server),
+            last: server,
+        };
+        let labels = EdgeLabels {
+            connection: edge.connection,
+            client: Some(client_labels),
+            server: Some(server_labels),
+            is_failed: None,
+        };
+        self.complete(edge, labels, rules);
+        let values = self.updates.last_mut().map(|update| &mut update.values);
+        if let Some([calls, failed, _, client_seconds, ..]) = values.expected() {
+            (*calls, *client_seconds) = (0.0, f64::NAN);
+            if client.is_failed {
+                *failed = f64::NAN;
+            }
+        }
+    }
+
     #[inline]
     pub(super) fn complete(&mut self, edge: Edge<'_>, mut labels: EdgeLabels, rules: &EdgeRules) {
-        labels.is_failed = rules.has_failed_label.then(|| edge.is_failed());
+        labels.is_failed = rules
+            .has_failed_label
+            .then(|| edge.is_failed(rules.observed));
         let update = edge.update(&labels, rules.settings_key, rules.observed);
         if let Some(events) = &mut self.events {
             events.push(MatchEvent::Edge {
@@ -97,6 +173,7 @@ impl EdgeUpdates {
                 labels.server = labels.server.or(labels.client.take());
                 labels.client = Some(SharedLabels::clone(client_labels));
             }
+            labels.server = labels.server.or(ended.node);
             self.complete(edge, labels, rules);
             if let Some(update) = self.updates.last_mut().expected() {
                 update.order = place as u32;

@@ -1,5 +1,5 @@
-//! Removes spans whose waiting time is over. They become edges to virtual nodes, or are discarded
-//! as unpaired.
+//! Removes spans whose waiting time is over. They [count alone](super::unpaired_calls), become edges
+//! to virtual nodes, or are discarded as unpaired.
 //!
 //! With `pair_any_span_kind`, a span whose parent is in another service is a call, whatever the
 //! kinds of both are. Such edges are completed here and not earlier: spans between the client and
@@ -7,6 +7,7 @@
 
 use super::edge::Connection;
 use super::half_edge::{HalfEdge, Role, SharedLabels};
+use super::knowledge::Knowledge;
 use super::matching::{Matcher, is_open_server};
 use super::pending_spans::{PendingSpan, SpanList, flag};
 use super::shard::Trace;
@@ -25,11 +26,14 @@ pub(super) struct ExpiredEdge {
     pub(super) labels: SharedLabels,
     /// The client, if `half` is a server that has one.
     pub(super) client: Option<(HalfEdge, SharedLabels)>,
+    /// The callee, if `half` is a client whose labels do not name it.
+    pub(super) node: Option<SharedLabels>,
 }
 
 impl Matcher<'_> {
     /// Removes all spans of the shard whose waiting time is over.
-    pub(super) fn expire(&mut self) {
+    pub(super) fn expire(&mut self, knowledge: &mut Knowledge) {
+        self.shard.recall_parents(self.rules.wait_ms, self.now_ms);
         let expired_ms = self.now_ms - self.rules.wait_ms;
         for list in [SpanList::Waiting, SpanList::Settled] {
             while let Some(position) = self.shard.next_expired(list, expired_ms, self.now_ms)
@@ -41,18 +45,22 @@ impl Matcher<'_> {
                 if self.rules.any_kind {
                     self.pair_by_parent(position, trace);
                 }
+                if self.rules.count_unpaired && self.end_unpaired(position, trace, knowledge) {
+                    continue;
+                }
                 if let Some(pending) = self.shard.remove(position, trace) {
                     self.end(pending);
                 }
             }
         }
+        self.expire_late();
     }
 
     /// Matches an expiring span with counterparts that have other ids, although the services of both
     /// share span ids: they may do so only in calls with other services. Returns whether the span
     /// was removed.
     fn match_despite_id_sharing(&mut self, position: u32, trace: Trace) -> bool {
-        const DECIDED: u16 =
+        const DECIDED: u32 =
             flag::SETTLED | flag::FILTERED | flag::SHARES_ID | flag::DUPLICATE_CALL;
         let is_open = |span: &&PendingSpan| {
             let shares_ids = span.labels.as_ref().is_some_and(|of| of.shares_ids());
@@ -83,7 +91,7 @@ impl Matcher<'_> {
         }
     }
 
-    fn match_removed_server(&mut self, client: u32, server: u32, trace: Trace) {
+    pub(super) fn match_removed_server(&mut self, client: u32, server: u32, trace: Trace) {
         let Some(server) = self.shard.remove(server, trace) else {
             return;
         };
@@ -131,6 +139,7 @@ impl Matcher<'_> {
             half,
             labels,
             client: None,
+            node: None,
         });
     }
 
@@ -142,7 +151,8 @@ impl Matcher<'_> {
         };
         let (span_id, parent_span_id) = (span.span_id, span.parent_span_id);
         let service = span.service();
-        let is_callee = span.has(flag::IN_CALLEES) && !span.has(flag::CALL_RECORD);
+        let is_callee =
+            span.has(flag::IN_CALLEES) && !span.has(flag::CALL_RECORD | flag::LOCAL_PARENT);
         if service == 0 {
             return;
         }
@@ -206,14 +216,23 @@ impl Matcher<'_> {
         service: u32,
         longest: usize,
     ) {
-        let is_open = |known: &PendingSpan| !known.has(flag::CALL_RECORD) && known.service() != 0;
+        let is_open = |known: &PendingSpan| {
+            // A span that waits for a client with its own id looks like its own child.
+            let is_itself = known.span_id == span_id && known.service() == service;
+            !known.has(flag::CALL_RECORD)
+                && !known.is_counted_server()
+                && known.service() != 0
+                && !is_itself
+        };
         while let Some(child) = self.shard.find_callee(trace, span_id, is_open) {
             let Some(span) = self.shard.get(child) else {
                 return;
             };
             let (child_id, is_internal) = (span.span_id, span.role == Role::Internal);
             let is_own = |known: &PendingSpan| known.service() == span.service();
-            if self.shard.find_caller(trace, span_id, is_own).is_none() {
+            if !span.has(flag::LOCAL_PARENT)
+                && self.shard.find_caller(trace, span_id, is_own).is_none()
+            {
                 self.pair(caller, child, trace);
                 continue;
             }
@@ -221,6 +240,10 @@ impl Matcher<'_> {
             // or it shares its id with the span that it calls, which is the real parent.
             let is_below = span.service() == service && is_internal;
             self.shard.remove_from_callees(child, trace);
+            // The parent may be gone when the child expires.
+            if let Some(span) = self.shard.get_mut(child) {
+                span.set(flag::LOCAL_PARENT);
+            }
             if is_below && longest > 0 {
                 self.pair_children(caller, trace, child_id, service, longest - 1);
             }
@@ -238,6 +261,8 @@ impl Matcher<'_> {
         else {
             return;
         };
+        let has_counted = caller.role == Role::Client && caller.has(flag::COUNTED_ALONE);
+        let is_first = caller.role != Role::Client || caller.called == 0;
         let (mut caller, mut callee) = (caller.half(), callee.half());
         // A client span is counted with the call that it makes, and a server span with the call
         // that it receives.
@@ -249,9 +274,13 @@ impl Matcher<'_> {
         // consumer, which has one span for receiving and one for processing a message. Below other
         // spans, each span is a call.
         let is_once = caller.role == Role::Client || callee.is_messaging;
-        if is_once && !self.record_call(client, trace, &labels) {
+        if has_counted || is_once && !self.record_call(client, trace, &labels) {
             self.edges.discard(&callee, DiscardReason::SameCall);
         } else {
+            if self.rules.count_unpaired {
+                self.edges
+                    .learn_pair((&caller, &client_labels), (&callee, &labels), is_first);
+            }
             let is_consumer = callee.is_messaging && callee.role == Role::Server;
             let is_messaging = caller.is_messaging && is_consumer;
             self.edges.ended.push(ExpiredEdge {
@@ -263,9 +292,13 @@ impl Matcher<'_> {
                 half: callee,
                 labels,
                 client: Some((caller, client_labels)),
+                node: None,
             });
             if settles_caller {
                 self.shard.settle(client);
+            }
+            if caller.is_nested {
+                self.merge_nested_clients(client, trace);
             }
         }
         if settles_callee {

@@ -4,6 +4,7 @@ use otlp::Span;
 use overrides::TenantConfig;
 
 use super::half_edge::{HalfEdge, Role};
+use super::targets::RawTargets;
 use super::{Outcome, ServiceGraphs, span_links};
 use crate::attributes::{KeySet, Values};
 use crate::rule::{Rule, hex, shown};
@@ -102,7 +103,9 @@ impl ServiceGraphs {
             let finding = format!("true: {finding} is the other side");
             rules.push(Rule::new("enable_messaging_system_nodes", finding));
         }
-        if half.role == Role::Client || half.is_root {
+        if settings.count_unpaired_calls && !half.is_root && !half.is_database && !half.has_queue {
+            rules.extend(self.explain_unpaired(half, values));
+        } else if (half.role == Role::Client && !settings.count_unpaired_calls) || half.is_root {
             let peer = self.peer(half, values).map(shown);
             let keys = settings.peer_attributes.join(", ");
             let finding = match (peer, half.is_root) {
@@ -124,6 +127,42 @@ impl ServiceGraphs {
             };
             rules.push(Rule::new("peer_attributes", finding));
         }
+    }
+
+    /// Says how a span counts if its counterpart does not arrive.
+    fn explain_unpaired(&self, half: &HalfEdge, values: Values<'_, '_>) -> Option<Rule> {
+        let finding = match (half.role, half.is_messaging) {
+            (Role::Internal, _) => return None,
+            (Role::Client, true) => {
+                "without a consumer, it counts on the edge to its queue".to_owned()
+            }
+            (Role::Server, true) => {
+                "without a producer, it counts on the edge from its queue".to_owned()
+            }
+            (Role::Server, false) => {
+                "without its parent, it counts as a call from outside".to_owned()
+            }
+            (Role::Client, false) => {
+                let peer = self.peer(half, values).map(shown);
+                let targets = self.peers.targets(values).map(RawTargets::names);
+                let targets: Vec<_> = peer
+                    .into_iter()
+                    .chain(targets.into_iter().flatten())
+                    .collect();
+                match targets.is_empty() {
+                    true => "the span names no target, such as server.address".to_owned(),
+                    false => format!(
+                        "without a server span, the server is the service that earlier calls showed \
+                         behind {}, or else an external node",
+                        targets.join(" or ")
+                    ),
+                }
+            }
+        };
+        Some(Rule::new(
+            "count_unpaired_calls",
+            format!("true: {finding}"),
+        ))
     }
 }
 

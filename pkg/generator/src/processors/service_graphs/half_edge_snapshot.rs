@@ -194,14 +194,19 @@ impl Batch {
 
     /// Adds the half-edges to a store, and returns the edges that they complete.
     pub(super) fn offer(&self, store: &EdgeStore, rules: &EdgeRules) -> EdgeUpdates {
-        store.offer(&self.halves, rules, self.since_ms, |half, labels| {
-            let text = self.texts.get(half.source as usize);
-            let text = text.expected().map_or(&[][..], Vec::as_slice);
-            for (name, value) in LabelSet::from_canonical(text) {
-                labels.push(name, value);
-            }
-            Ok(())
-        })
+        store.offer(
+            &mut self.halves.clone(),
+            rules,
+            self.since_ms,
+            |half, labels| {
+                let text = self.texts.get(half.source as usize);
+                let text = text.expected().map_or(&[][..], Vec::as_slice);
+                for (name, value) in LabelSet::from_canonical(text) {
+                    labels.push(name, value);
+                }
+                Ok(())
+            },
+        )
     }
 }
 
@@ -240,14 +245,14 @@ fn put_pending(out: &mut Vec<u8>, pending: &PendingSpan, saved_ms: i64) {
     put_number(out, half.weight);
     let labels = pending.labels.as_ref();
     let text = labels.map_or(&[][..], |labels| labels.text());
-    if !pending.is_kept_producer() {
+    if !pending.is_kept_client() {
         return put_bytes(out, text);
     }
-    // An earlier version takes this for a producer that still waits for its first consumer. It is
+    // The version without homes takes this for a span that still waits for its counterpart. It is
     // written without peer names, so that it does not become an edge to a virtual node there.
     let mut kept = LabelSetBuf::new();
     for (name, value) in LabelSet::from_canonical(text) {
-        if ![super::PEER, super::DATABASE].contains(&name) {
+        if ![super::PEER, super::DATABASE, super::CONSUMED_BY].contains(&name) {
             kept.push(name, value);
         }
     }
@@ -275,20 +280,9 @@ fn read_half<'a>(fields: &mut Fields<'a>) -> Result<(HalfEdge, &'a [u8], i64), R
         span_id,
         parent_span_id,
         role,
-        is_messaging: false,
-        has_queue: false,
-        is_database: false,
-        is_nameless_database: false,
-        is_root: false,
         is_already_counted: true,
-        is_failed: false,
-        is_sampled: false,
-        is_filtered: false,
-        labels: Default::default(),
-        duration_ns: 0,
-        boundary_ns: 0,
         weight: 1.0,
-        source: 0,
+        ..HalfEdge::default()
     };
     if role == Role::Internal {
         half.parent_span_id = fields.array()?;

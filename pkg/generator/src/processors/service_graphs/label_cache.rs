@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use model::LabelSetBuf;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use registry::InvalidLabels;
 
-use super::half_edge::{HalfEdge, SharedLabels, SideLabels};
+use super::half_edge::{HalfEdge, Role, SharedLabels, SideLabels};
+use super::knowledge::Knowledge;
 
 /// The number of label sets up to which unused ones are kept.
 const SPARE: usize = 16_384;
@@ -39,6 +40,8 @@ pub(super) struct LabelCache {
     sharing: RwLock<BTreeSet<u32>>,
     /// The memory of the label sets without the table, in bytes.
     bytes: AtomicUsize,
+    /// The number of label sets that the last removal left.
+    retained: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -64,10 +67,11 @@ pub(super) enum HalfLabels {
 
 impl LabelCache {
     /// Returns the labels of half-edges. `describe` writes those that the cache does not have.
+    /// With `knowledge`, new labels of server spans get the history of their service.
     pub(super) fn of(
         &self,
         halves: &[HalfEdge],
-        items: i64,
+        (items, knowledge): (i64, Option<&Mutex<Knowledge>>),
         describe: impl FnMut(&HalfEdge, &mut LabelSetBuf) -> Result<(), InvalidLabels>,
     ) -> Vec<HalfLabels> {
         let mut is_missing = false;
@@ -83,7 +87,7 @@ impl LabelCache {
         let mut all: Vec<_> = halves.iter().map(find).collect();
         drop(known);
         if is_missing {
-            self.add(halves, &mut all, items, describe);
+            self.add(halves, &mut all, (items, knowledge), describe);
         }
         all
     }
@@ -93,7 +97,7 @@ impl LabelCache {
         &self,
         halves: &[HalfEdge],
         all: &mut [HalfLabels],
-        items: i64,
+        (items, knowledge): (i64, Option<&Mutex<Knowledge>>),
         mut describe: impl FnMut(&HalfEdge, &mut LabelSetBuf) -> Result<(), InvalidLabels>,
     ) {
         // The labels are read from the spans before the cache is locked, because other pushes need
@@ -109,7 +113,10 @@ impl LabelCache {
             };
             buffer.clear();
             if describe(half, &mut buffer).is_ok() {
-                let labels = SideLabels::new(half.labels, half.role, buffer.finish());
+                let mut labels = SideLabels::new(half.labels, half.role, buffer.finish());
+                let knowledge =
+                    knowledge.filter(|_| half.role == Role::Server && !half.is_messaging);
+                labels.parents = knowledge.map(|it| it.lock().parents.of(labels.service));
                 labels.set_shares_ids(self.sharing.read().contains(&labels.sharing_id));
                 place.insert(CacheEntry {
                     labels: Arc::new(labels),
@@ -123,6 +130,8 @@ impl LabelCache {
         // The limit is checked once for each push, so that a large push cannot evict its own
         // labels.
         let room = SPARE + 2 * usize::try_from(items).unwrap_or(0);
+        // Spans that are kept after `wait` are no items, but have labels, too.
+        let room = room.max(2 * self.retained.load(Ordering::Relaxed));
         let is_full = || self.bytes.load(Ordering::Relaxed) >= MAX_BYTES;
         if known.len() + new.len() > room || is_full() {
             self.retain(&mut known, CacheEntry::is_shared);
@@ -183,9 +192,11 @@ impl LabelCache {
     }
 
     /// Removes label sets that no stored span has, and that no span brought since the last call.
+    /// The others may be lessons again.
     pub(super) fn forget_unused(&self) {
         let mut known = self.known.write();
         self.retain(&mut known, |known| {
+            known.labels.reset_lessons();
             std::mem::take(known.is_used.get_mut()) || known.is_shared()
         });
         if known.capacity() > 4 * known.len() {
@@ -206,6 +217,7 @@ impl LabelCache {
             }
             is_wanted
         });
+        self.retained.store(known.len(), Ordering::Relaxed);
     }
 
     /// Removes all label sets. Spans that refer to one keep it.

@@ -67,6 +67,14 @@ impl Matcher<'_> {
 
     fn add_client(&mut self, mut half: HalfEdge, trace: Trace, labels: SharedLabels) {
         self.replace_client(&half, trace);
+        let counts_unpaired = self.rules.count_unpaired;
+        if counts_unpaired && let Some(called) = labels.kept {
+            if !half.is_messaging {
+                return self.restore_counted_client(&half, trace, labels);
+            }
+            // A restored producer without a consumer has counted on the edge to its queue.
+            half.has_queue |= called == 0;
+        }
         let mut is_settled = labels.kept.is_some();
         half.is_already_counted |= is_settled;
         if half.has_queue && !is_settled {
@@ -92,6 +100,7 @@ impl Matcher<'_> {
         {
             may_have_more = found.may_have_more;
             let (callee, came_ms) = (server.half(), server.since_ms());
+            let was_kept_late = server.has(flag::LATE);
             let Some(server_labels) = server.labels else {
                 is_rejected = true;
                 continue;
@@ -103,6 +112,13 @@ impl Matcher<'_> {
             if shares_id {
                 self.edges.confirm_id_sharing(&labels);
                 self.edges.confirm_id_sharing(&server_labels);
+            }
+            if counts_unpaired {
+                let (client, server) = ((&half, &labels), (&callee, &server_labels));
+                self.edges.learn_pair(client, server, called.first == 0);
+            }
+            if was_kept_late && let Some(history) = &server_labels.parents {
+                history.note_late_parent(false);
             }
             self.add_called_service(&half, &mut called, trace, &server_labels);
             // The half-edge that arrived last gives the edge its weight and time. A waiting one
@@ -122,30 +138,50 @@ impl Matcher<'_> {
                 .discard(&half, DiscardReason::ServiceGraphsFiltered);
             is_settled = true;
         }
-        let mut indexes = flag::IN_CALLERS;
-        if half.is_database && !self.rules.observed.database_server {
+        if counts_unpaired {
+            if !is_settled && let Some(service) = self.match_counted_server(&half, trace, &labels) {
+                (called.first, is_settled) = (service, true);
+            }
+            half.is_nested = self.is_nested(&half, trace, labels.service);
+        }
+        let (mut indexes, mut flags) = (flag::IN_CALLERS, 0);
+        // A nested call to a database waits, because another of its spans may count instead.
+        if half.is_database && !self.rules.observed.database_server && !half.is_nested {
             if !is_settled {
                 self.complete_single(Connection::Database, &half, &labels);
                 is_settled = true;
             }
-            // Without `database_wait_for_server`, the database's own span is not matched.
-            indexes = 0;
+            if counts_unpaired {
+                self.edges.learn_database(&labels);
+                flags = flag::COUNTED_ALONE;
+            } else {
+                // Without `database_wait_for_server`, the database's own span is not matched.
+                indexes = 0;
+            }
         }
-        if self.rules.any_kind && half.parent_span_id != [0; 8] {
-            indexes |= flag::IN_CALLEES;
+        if half.is_nested || self.rules.keeps_parents() && !half.has_local_parent {
+            indexes |= self.as_callee(&half, trace);
         }
         let mut client = PendingSpan::new(&half, Some(labels), self.now_ms);
         client.called = called.first;
-        if called.has_others {
-            client.set(flag::CALLED_SEVERAL);
-        }
-        if shares_id {
-            client.set(flag::SHARES_ID);
-        }
-        match is_settled {
+        flags |= u32::from(called.has_others) * flag::CALLED_SEVERAL;
+        client.set(flags | (u32::from(shares_id) * flag::SHARES_ID));
+        let position = match is_settled {
             true => self.keep(client, trace, indexes),
             false => self.wait(client, trace, indexes),
+        };
+        if let Some(position) = position.filter(|_| half.is_nested) {
+            self.merge_nested_clients(position, trace);
         }
+    }
+
+    /// Returns [`flag::IN_CALLEES`] if the parent of a client or internal span should find it. A span
+    /// with too many siblings does without, and can still find its own counterpart.
+    #[inline]
+    fn as_callee(&self, half: &HalfEdge, trace: Trace) -> u32 {
+        let parent = half.parent_span_id;
+        let is_callee = parent != [0; 8] && self.shard.has_room_for_callee(trace, parent);
+        u32::from(is_callee) * flag::IN_CALLEES
     }
 
     fn add_filtered_client(&mut self, half: &HalfEdge, trace: Trace) {
@@ -164,10 +200,14 @@ impl Matcher<'_> {
         match has_met {
             true => self.keep(client, trace, flag::IN_CALLERS),
             false => self.wait(client, trace, flag::IN_CALLERS),
-        }
+        };
     }
 
     fn add_server(&mut self, mut half: HalfEdge, trace: Trace, labels: SharedLabels) {
+        if half.shares_id {
+            // Its parent is that of its client span, so only the id leads to the caller.
+            half.parent_span_id = half.span_id;
+        }
         let is_redundant =
             self.tracks_nesting(&half) && self.mark_nested_consumers(&half, trace, labels.service);
         let client = match self.find_client_with_same_id(&half, trace) {
@@ -187,12 +227,14 @@ impl Matcher<'_> {
             half.is_root = false;
             return self.match_server(position, half, trace, labels);
         }
-        let may_have_caller = labels.shares_ids() || half.is_messaging && self.rules.links;
+        let may_have_caller =
+            half.shares_id || labels.shares_ids() || half.is_messaging && self.rules.links;
         if half.is_root && may_have_caller && half.span_id != [0; 8] {
             // It has no parent, so it waits for a client span with its own id, or for a nested consumer.
             half.parent_span_id = half.span_id;
         } else if half.is_root {
-            let connection = match half.has_queue {
+            let connection = match half.has_queue || half.is_messaging && self.rules.count_unpaired
+            {
                 true => Connection::FromQueue,
                 false => Connection::VirtualClient,
             };
@@ -201,11 +243,13 @@ impl Matcher<'_> {
         } else if half.parent_span_id == [0; 8] && half.is_already_counted {
             return self.keep_server_as_parent(&half, trace, &labels);
         }
+        let paired_before = labels.parents.as_ref().map_or(0, |it| it.paired());
         let mut server = PendingSpan::new(&half, Some(labels), self.now_ms);
+        server.called = paired_before;
         if is_redundant {
             server.set(flag::DUPLICATE_CALL);
         }
-        let parent = if self.rules.any_kind || self.tracks_nesting(&half) {
+        let parent = if self.rules.keeps_parents() || self.tracks_nesting(&half) {
             flag::IN_CALLERS
         } else {
             0
@@ -251,15 +295,28 @@ impl Matcher<'_> {
                 .edges
                 .discard(&half, DiscardReason::ServiceGraphsFiltered);
         };
+        if client.has(flag::COUNTED_ALONE) {
+            self.keep_server_as_parent(&half, trace, &labels);
+            return self.add_late_server(position, &half, labels);
+        }
         let (caller, is_client_last) = (client.half(), client.since_ms() > self.now_ms);
+        let is_first = client.called == 0;
         if !self.record_call(position, trace, &labels) {
             // Another span of the service was matched already. This one waits in case the trace is
             // sent again with the same ids, which repeats all of its calls.
             let mut server = PendingSpan::new(&half, Some(labels), self.now_ms);
             server.set(flag::DUPLICATE_CALL);
-            return self.wait(server, trace, flag::IN_CALLEES);
+            self.wait(server, trace, flag::IN_CALLEES);
+            return;
         }
         self.shard.settle(position);
+        if self.rules.count_unpaired {
+            self.edges
+                .learn_pair((&caller, &client_labels), (&half, &labels), is_first);
+        }
+        if caller.is_nested {
+            self.merge_nested_clients(position, trace);
+        }
         self.keep_server_as_parent(&half, trace, &labels);
         let last = if is_client_last { &caller } else { &half };
         self.complete_pair((&caller, client_labels), (&half, labels), last);
@@ -268,6 +325,11 @@ impl Matcher<'_> {
     /// Adds an internal span. Servers that wait for it now wait for its parent instead, and may be
     /// matched there.
     fn add_internal_span(&mut self, half: &HalfEdge, trace: Trace, labels: Option<SharedLabels>) {
+        if half.has_local_parent && !self.rules.bridge {
+            self.edges.discard(half, DiscardReason::KindNotApplicable);
+            let span = PendingSpan::new(half, labels, self.now_ms);
+            return self.shard.log_parent(span, self.rules.max_settled);
+        }
         let is_internal = |known: &PendingSpan| known.role == Role::Internal;
         if self
             .shard
@@ -278,8 +340,8 @@ impl Matcher<'_> {
             return self.edges.discard(half, DiscardReason::KindNotApplicable);
         }
         let mut indexes = flag::IN_CALLERS;
-        if labels.is_some() && half.parent_span_id != [0; 8] {
-            indexes |= flag::IN_CALLEES;
+        if labels.is_some() {
+            indexes |= self.as_callee(half, trace);
         }
         self.wait(PendingSpan::new(half, labels, self.now_ms), trace, indexes);
         let beyond = self.shard.skip_internal_spans(trace, half.span_id);
@@ -322,8 +384,14 @@ impl Matcher<'_> {
     /// Removes a server span that has found its client. It stays in the store if later spans may
     /// search for it as their parent.
     fn take_server(&mut self, position: u32, trace: Trace) -> Option<PendingSpan> {
-        if !self.rules.any_kind && !self.shard.get(position)?.has(flag::IN_CALLERS) {
-            return self.shard.remove(position, trace);
+        let server = self.shard.get(position)?;
+        if !server.has(flag::IN_CALLERS) || !server.has(flag::ROOT | flag::MESSAGING) {
+            let server = self.shard.remove(position, trace)?;
+            if server.has(flag::IN_CALLERS) {
+                self.shard
+                    .log_parent(server.clone(), self.rules.max_settled);
+            }
+            return Some(server);
         }
         let server = self.shard.get(position).cloned();
         self.shard.remove_from_callees(position, trace);
@@ -428,8 +496,9 @@ impl Matcher<'_> {
         self.edges.complete(edge, labels, self.rules);
     }
 
-    /// Stores a span until its counterpart arrives. Without room it is discarded.
-    fn wait(&mut self, pending: PendingSpan, trace: Trace, indexes: u16) {
+    /// Stores a span until its counterpart arrives, and returns its position. Without room it is
+    /// discarded.
+    fn wait(&mut self, pending: PendingSpan, trace: Trace, indexes: u32) -> Option<u32> {
         let is_callee = indexes & flag::IN_CALLEES != 0;
         let has_room = (self.shard.len() as i64) < self.max_waiting
             && (!is_callee
@@ -437,8 +506,7 @@ impl Matcher<'_> {
                     .shard
                     .has_room_for_callee(trace, pending.parent_span_id));
         if has_room {
-            self.shard.insert(pending, trace, indexes);
-            return;
+            return Some(self.shard.insert(pending, trace, indexes));
         }
         let half = pending.half();
         if let Some(labels) = pending.labels.filter(|_| half.role != Role::Internal) {
@@ -447,29 +515,34 @@ impl Matcher<'_> {
         } else {
             self.edges.discard(&half, DiscardReason::KindNotApplicable);
         }
+        None
     }
 
     /// Stores a span that the ledger has already counted, for later counterparts.
-    fn keep(&mut self, mut pending: PendingSpan, trace: Trace, indexes: u16) {
+    fn keep(&mut self, mut pending: PendingSpan, trace: Trace, indexes: u32) -> Option<u32> {
         if indexes == 0
             || indexes & flag::IN_CALLEES != 0
                 && !self
                     .shard
                     .has_room_for_callee(trace, pending.parent_span_id)
         {
-            return;
+            return None;
         }
         pending.set(flag::SETTLED);
-        self.shard.insert(pending, trace, indexes);
+        Some(self.shard.insert(pending, trace, indexes))
     }
 
     /// Stores a matched server span if later spans may search for it: spans of other services,
     /// nested consumers, or a client span with the same id.
     fn keep_server_as_parent(&mut self, half: &HalfEdge, trace: Trace, labels: &SharedLabels) {
-        let is_needed = self.rules.any_kind || half.is_root || self.tracks_nesting(half);
-        if is_needed && half.span_id != [0; 8] {
-            let server = PendingSpan::new(half, Some(SharedLabels::clone(labels)), self.now_ms);
-            self.keep(server, trace, flag::IN_CALLERS);
+        let is_sought = half.is_root || self.tracks_nesting(half);
+        if half.span_id == [0; 8] || !is_sought && !self.rules.keeps_parents() {
+            return;
+        }
+        let server = PendingSpan::new(half, Some(SharedLabels::clone(labels)), self.now_ms);
+        match is_sought {
+            true => _ = self.keep(server, trace, flag::IN_CALLERS),
+            false => self.shard.log_parent(server, self.rules.max_settled),
         }
     }
 

@@ -54,6 +54,11 @@ impl ServiceGraphs {
             .into_iter()
             .chain(virtual_node)
             .chain(self.rules.has_failed_label.then(|| cut("failed")))
+            .chain(
+                self.span_names
+                    .iter()
+                    .map(|side| cut(super::label_writing::span_name_label(*side))),
+            )
             .collect();
         for dimension in &self.dimensions {
             if self.has_prefix {

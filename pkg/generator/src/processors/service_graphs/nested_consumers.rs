@@ -12,7 +12,8 @@ impl Matcher<'_> {
     /// Returns whether a span is a consumer whose nesting matters with the tenant's settings.
     #[inline]
     pub(super) fn tracks_nesting(&self, half: &HalfEdge) -> bool {
-        half.is_messaging && (self.rules.links || half.has_queue) && half.span_id != [0; 8]
+        let is_needed = self.rules.links || self.rules.count_unpaired || half.has_queue;
+        half.is_messaging && is_needed && half.span_id != [0; 8]
     }
 
     /// Marks stored consumers that a new one makes redundant. Returns whether the new one is redundant.

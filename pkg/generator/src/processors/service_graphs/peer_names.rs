@@ -5,11 +5,16 @@ use otlp::AnyValue;
 use overrides::ServiceGraphsConfig;
 use registry::InvalidLabels;
 
+use super::database_names::System;
 use super::is_named;
+use super::targets::{RawTargets, TargetKeys};
 use crate::attributes::{KeyIndex, KeySet, Values, WantedKeys};
 use crate::labels::LabelWriter;
 use crate::lane_key_encoding::write_raw;
 use crate::semantic_conventions::{names, names_of_caller};
+
+/// The bytes of a value after which its text may be cut, if it is a part of a name.
+const MAX_NAME_BYTES: usize = 512;
 
 /// The attributes that name the other side of a call, each with all of its former names.
 #[derive(Clone, Debug)]
@@ -29,8 +34,16 @@ pub(super) struct Peers {
     addresses: Vec<KeyIndex>,
     network_addresses: Vec<KeyIndex>,
     network_ports: Vec<KeyIndex>,
-    /// `None` if queues are no nodes of the graph.
+    /// Only with `name_databases_by_system`: the number of a Redis database in the old conventions.
+    database_number: Option<KeyIndex>,
+    /// `None` if no edge can lead to a queue.
     queues: Option<Queues>,
+    /// Whether queues are nodes between all producers and consumers.
+    has_queue_nodes: bool,
+    /// `None` if neither unpaired calls nor the names of databases need them.
+    targets: Option<TargetKeys>,
+    /// Whether numbers and UUIDs are no names.
+    skips_generated_names: bool,
     /// All keys above.
     keys: KeySet,
 }
@@ -53,6 +66,16 @@ pub(super) struct Database<'a> {
     port: Option<AnyValue<'a>>,
 }
 
+/// The values from which a database is [named by its system](super::database_names).
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DatabaseParts<'a> {
+    service: Option<AnyValue<'a>>,
+    system: Option<AnyValue<'a>>,
+    namespace: Option<AnyValue<'a>>,
+    /// Whether the name has the host.
+    has_host: bool,
+}
+
 impl Peers {
     pub(super) fn new(settings: &ServiceGraphsConfig, wanted: &mut WantedKeys) -> Self {
         let mut keys = KeySet::default();
@@ -73,7 +96,8 @@ impl Peers {
         let callers = configured(&settings.peer_attributes, names_of_caller);
         let databases = configured(&settings.database_name_attributes, names);
         let mut all = |name: &'static str| want(names(name));
-        let queues = settings.enable_messaging_system_nodes.then(|| Queues {
+        let has_queues = settings.enable_messaging_system_nodes || settings.count_unpaired_calls;
+        let queues = has_queues.then(|| Queues {
             templates: all("messaging.destination.template"),
             destinations: all("messaging.destination.name"),
             are_temporary: [
@@ -83,7 +107,9 @@ impl Peers {
             .concat(),
             systems: all("messaging.system.name"),
         });
-        Self {
+        let by_system = settings.name_databases_by_system;
+        let database_number = by_system.then(|| all("db.redis.database_index").pop());
+        let mut peers = Self {
             callees,
             callers,
             databases,
@@ -93,9 +119,17 @@ impl Peers {
             addresses: all("server.address"),
             network_addresses: all("network.peer.address"),
             network_ports: all("network.peer.port"),
+            database_number: database_number.flatten(),
             queues,
+            has_queue_nodes: settings.enable_messaging_system_nodes,
+            targets: None,
+            skips_generated_names: settings.count_unpaired_calls,
             keys,
+        };
+        if settings.count_unpaired_calls || by_system {
+            peers.targets = Some(TargetKeys::new(wanted, &mut peers.keys));
         }
+        peers
     }
 
     /// Returns the keys of all attributes that can name the other side of a call.
@@ -107,21 +141,43 @@ impl Peers {
     /// Returns the name that a client span has for its callee.
     #[inline]
     pub(super) fn callee<'a>(&self, values: Values<'_, 'a>) -> Option<AnyValue<'a>> {
-        first(&self.callees, |key| values.in_span(key)).map(|(_, value)| value)
+        first(&self.callees, |key| self.name(values, key)).map(|(_, value)| value)
     }
 
     /// Returns the name that a server span has for its caller.
     #[inline]
     pub(super) fn caller<'a>(&self, values: Values<'_, 'a>) -> Option<AnyValue<'a>> {
-        first(&self.callers, |key| values.in_span(key)).map(|(_, value)| value)
+        first(&self.callers, |key| self.name(values, key)).map(|(_, value)| value)
     }
 
-    /// Returns the name of the queue that a producer writes to or a consumer reads from, if
-    /// queues are nodes.
+    /// Returns an attribute of a span, unless it would be a useless name.
+    #[inline]
+    fn name<'a>(&self, values: Values<'_, 'a>, key: KeyIndex) -> Option<AnyValue<'a>> {
+        values.in_span(key).filter(|value| match value {
+            _ if !self.skips_generated_names => true,
+            AnyValue::String(text) => !is_generated(text),
+            value => !matches!(value, AnyValue::Int(_) | AnyValue::Double(_)),
+        })
+    }
+
+    /// Returns the targets of a client span, if they are needed.
+    #[inline]
+    pub(super) fn targets<'a>(&self, values: Values<'_, 'a>) -> Option<RawTargets<'a>> {
+        Some(self.targets.as_ref()?.read(values))
+    }
+
+    /// Returns whether queues are nodes between all producers and consumers.
+    #[inline]
+    pub(super) fn has_queue_nodes(&self) -> bool {
+        self.has_queue_nodes
+    }
+
+    /// Returns the name of the queue that a producer writes to or a consumer reads from, if an edge
+    /// can lead to it.
     #[inline]
     pub(super) fn queue<'a>(&self, values: Values<'_, 'a>) -> Option<AnyValue<'a>> {
         let queues = self.queues.as_ref()?;
-        let find = |keys: &[KeyIndex]| first(keys, |key| values.in_span(key));
+        let find = |keys: &[KeyIndex]| first(keys, |key| self.name(values, key));
         let is_temporary = || {
             let mut flags = queues.are_temporary.iter();
             flags.any(|key| values.in_span(*key) == Some(AnyValue::Bool(true)))
@@ -161,11 +217,62 @@ impl Peers {
         }
         Some(of((key, database)))
     }
+
+    /// Returns the parts of the name of the database that a client calls, if databases are named by
+    /// their systems.
+    #[inline]
+    pub(super) fn database_parts<'a>(&self, values: Values<'_, 'a>) -> Option<DatabaseParts<'a>> {
+        let number = self.database_number?;
+        let find = |keys: &[KeyIndex]| first(keys, |key| named(values, key)).map(|it| it.1);
+        let is_no_system = |key: &KeyIndex| !self.systems.contains(key);
+        let namespace = first(&self.databases, |key| {
+            named(values, Some(key).filter(is_no_system)?)
+        });
+        Some(DatabaseParts {
+            service: find(&self.services).filter(|_| self.names_databases_by_peer),
+            system: find(&self.systems),
+            namespace: namespace.map(|it| it.1).or(values.in_span(number)),
+            has_host: self.names_databases_by_peer,
+        })
+    }
+
+    /// Returns the port of the database system that a span names, if that has a usual one.
+    pub(super) fn default_port(&self, values: Values<'_, '_>) -> Option<u16> {
+        let (_, system) = first(&self.systems, |key| named(values, key))?;
+        System::new(&text_of(Some(system))).default_port()
+    }
+}
+
+/// Returns a value as text; empty if it is not UTF-8.
+pub(super) fn text_of(value: Option<AnyValue<'_>>) -> String {
+    let mut text = String::new();
+    match value.map(|value| value.write_text(&mut text, MAX_NAME_BYTES)) {
+        Some(Err(_)) => String::new(),
+        Some(Ok(())) | None => text,
+    }
+}
+
+/// Returns whether a name is a number or contains a UUID. Such a name says nothing, and there may be
+/// a new one for each start or request.
+#[inline]
+pub(super) fn is_generated(name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
+    let name = name.as_ref();
+    let is_uuid = |text: &[u8]| {
+        let mut bytes = text.iter().enumerate();
+        bytes.all(|(place, byte)| match place {
+            8 | 13 | 18 | 23 => *byte == b'-',
+            _ => byte.is_ascii_hexdigit(),
+        })
+    };
+    let is_bare_uuid = name.len() == 32 && name.iter().all(u8::is_ascii_hexdigit);
+    !name.is_empty() && name.iter().all(u8::is_ascii_digit)
+        || is_bare_uuid
+        || name.windows(36).any(is_uuid)
 }
 
 /// Returns the first value that is not empty, and its key.
 #[inline]
-fn first<'a>(
+pub(super) fn first<'a>(
     keys: &[KeyIndex],
     value: impl Fn(KeyIndex) -> Option<AnyValue<'a>>,
 ) -> Option<(KeyIndex, AnyValue<'a>)> {
@@ -196,5 +303,24 @@ impl Database<'_> {
         writer: &mut LabelWriter<'_>,
     ) -> Result<(), InvalidLabels> {
         writer.joined(name, ":", [Some(self.name), self.port].into_iter())
+    }
+}
+
+impl DatabaseParts<'_> {
+    pub(super) fn write_key(self, out: &mut Vec<u8>) {
+        for part in [self.service, self.system, self.namespace] {
+            write_raw(part, out);
+        }
+    }
+
+    /// Returns the name of the node. `peer.service` is a name that the tenant has chosen for it.
+    pub(super) fn name(self, targets: Option<RawTargets<'_>>) -> String {
+        let service = text_of(self.service);
+        if !service.is_empty() && !is_generated(&service) {
+            return service;
+        }
+        let addresses = targets.filter(|_| self.has_host).map(RawTargets::addresses);
+        let address = addresses.into_iter().flatten().next();
+        System::new(&text_of(self.system)).node_name(&text_of(self.namespace), address)
     }
 }

@@ -1,15 +1,15 @@
-//! The spans in a shard of the edge store: an arena with two linked lists in the order of arrival.
+//! The spans in a shard of the edge store: an arena with linked lists in the order of arrival.
 //!
-//! One list has the waiting spans, the other one the settled spans, which have a counterpart and
-//! may get more. All spans of a tenant stay for the same time, so the first span of a list is
-//! always the next to expire, and no timer or search is needed. The arena consists of blocks that
-//! never move, so that growing copies nothing.
+//! All spans of a [list](SpanList) stay for the same time, so its first span is always the next to
+//! expire, and no timer or search is needed. The arena consists of blocks that never move, so that
+//! growing copies nothing.
 
 use prefetch_index::prefetch_index;
 use registry::KeyHasher;
 use telemetry::Expected as _;
 
 use super::half_edge::{HalfEdge, Role, SharedLabels, TraceHash};
+use super::span_roles::Response;
 
 /// Ends a list.
 const NONE: u32 = u32::MAX;
@@ -20,34 +20,47 @@ const BLOCK: usize = 64;
 const PLACE_BITS: u32 = 20;
 const PLACE_MASK: u64 = (1 << PLACE_BITS) - 1;
 
+/// The first bit of [`PendingSpan::flags`] that is no flag.
+const RESPONSE_SHIFT: u32 = 22;
+
 /// The flags of a [`PendingSpan`].
 pub(super) mod flag {
-    pub(crate) const MESSAGING: u16 = 1;
-    pub(crate) const DATABASE: u16 = 1 << 1;
-    pub(crate) const ALREADY_COUNTED: u16 = 1 << 2;
-    pub(crate) const FAILED: u16 = 1 << 3;
-    pub(crate) const FILTERED: u16 = 1 << 4;
-    pub(crate) const NAMELESS_DATABASE: u16 = 1 << 5;
-    pub(crate) const SAMPLED: u16 = 1 << 6;
-    pub(crate) const QUEUE: u16 = 1 << 7;
+    pub(crate) const MESSAGING: u32 = 1;
+    pub(crate) const DATABASE: u32 = 1 << 1;
+    pub(crate) const ALREADY_COUNTED: u32 = 1 << 2;
+    pub(crate) const FAILED: u32 = 1 << 3;
+    pub(crate) const FILTERED: u32 = 1 << 4;
+    pub(crate) const NAMELESS_DATABASE: u32 = 1 << 5;
+    pub(crate) const SAMPLED: u32 = 1 << 6;
+    pub(crate) const QUEUE: u32 = 1 << 7;
     /// A server span without parent.
-    pub(crate) const ROOT: u16 = 1 << 8;
+    pub(crate) const ROOT: u32 = 1 << 8;
     /// The span is in the table of callers, by its own id.
-    pub(crate) const IN_CALLERS: u16 = 1 << 9;
+    pub(crate) const IN_CALLERS: u32 = 1 << 9;
     /// The span is in the table of callees, by the id of its parent.
-    pub(crate) const IN_CALLEES: u16 = 1 << 10;
+    pub(crate) const IN_CALLEES: u32 = 1 << 10;
     /// The ledger has counted the span, and it is in the list of settled spans.
-    pub(crate) const SETTLED: u16 = 1 << 11;
+    pub(crate) const SETTLED: u32 = 1 << 11;
     /// This is no span. It records that the caller has called this service.
-    pub(crate) const CALL_RECORD: u16 = 1 << 12;
+    pub(crate) const CALL_RECORD: u32 = 1 << 12;
     /// The client span has called several services. All but the first have a record.
-    pub(crate) const CALLED_SEVERAL: u16 = 1 << 13;
+    pub(crate) const CALLED_SEVERAL: u32 = 1 << 13;
     /// The client span has the same id as its server span. Spans with this parent id are children
     /// of the server span.
-    pub(crate) const SHARES_ID: u16 = 1 << 14;
+    pub(crate) const SHARES_ID: u32 = 1 << 14;
     /// Another span of the service was matched with the same client span. This one waits in case
     /// the client span is sent again. Redundant nested consumers have this flag, too.
-    pub(crate) const DUPLICATE_CALL: u16 = 1 << 15;
+    pub(crate) const DUPLICATE_CALL: u32 = 1 << 15;
+    /// `wait` is over, and the span is kept for a late counterpart.
+    pub(crate) const LATE: u32 = 1 << 16;
+    /// With [`LATE`]: spans like this one hardly ever get a counterpart.
+    pub(crate) const UNLIKELY: u32 = 1 << 17;
+    /// The span has counted as a call without its counterpart.
+    pub(crate) const COUNTED_ALONE: u32 = 1 << 18;
+    pub(crate) const LOCAL_PARENT: u32 = 1 << 19;
+    pub(crate) const NESTED: u32 = 1 << 20;
+    /// A client span above this one counts for the call.
+    pub(crate) const COVERED: u32 = 1 << 21;
 }
 
 /// A span in the edge store. It waits for a counterpart, is kept for more of them, connects other
@@ -66,10 +79,13 @@ pub(super) struct PendingSpan {
     since: u64,
     next: u32,
     previous: u32,
-    /// The first service that this client span has called; 0 for none.
+    /// The first service that this client span has called; 0 for none. For a server span, the number
+    /// of paired calls to its service before it.
     pub(super) called: u32,
     pub(super) role: Role,
-    flags: u16,
+    /// The flags have 22 bits, and the [`Response`] the two above them. With a `u32` and a byte of
+    /// its own for that, each span would take eight bytes more.
+    flags: [u8; 3],
 }
 
 impl PendingSpan {
@@ -84,7 +100,15 @@ impl PendingSpan {
             (half.is_sampled, flag::SAMPLED),
             (half.has_queue, flag::QUEUE),
             (half.is_root, flag::ROOT),
+            (half.has_local_parent, flag::LOCAL_PARENT),
+            (half.is_nested, flag::NESTED),
         ];
+        let response = match half.response {
+            Response::Unknown | Response::ClientError => 0,
+            Response::Success => 1,
+            Response::Redirect => 2,
+            Response::ServerError => 3,
+        };
         let set = |flags, (is_set, flag)| if is_set { flags | flag } else { flags };
         Self {
             trace_id: half.trace_id,
@@ -99,7 +123,7 @@ impl PendingSpan {
             previous: NONE,
             called: 0,
             role: half.role,
-            flags: flags.into_iter().fold(0, set),
+            flags: bytes_of(flags.into_iter().fold(response << RESPONSE_SHIFT, set)),
         }
     }
 
@@ -116,17 +140,44 @@ impl PendingSpan {
         (self.since & PLACE_MASK) as u32
     }
 
+    /// Returns the start and the end of a client span, in nanoseconds since the Unix epoch.
+    pub(super) fn client_start_ns(&self) -> u64 {
+        self.boundary_ns.saturating_sub(self.duration_ns)
+    }
+
+    pub(super) fn client_end_ns(&self) -> u64 {
+        self.boundary_ns
+    }
+
     #[inline]
-    pub(super) fn has(&self, flag: u16) -> bool {
-        self.flags & flag != 0
+    fn flags(&self) -> u32 {
+        let [low, middle, high] = self.flags;
+        u32::from_le_bytes([low, middle, high, 0])
     }
 
-    pub(super) fn set(&mut self, flag: u16) {
-        self.flags |= flag;
+    /// Returns whether the span has any of these flags.
+    #[inline]
+    pub(super) fn has(&self, flag: u32) -> bool {
+        self.flags() & flag != 0
     }
 
-    pub(super) fn clear(&mut self, flag: u16) {
-        self.flags &= !flag;
+    #[inline]
+    pub(super) fn set(&mut self, flag: u32) {
+        self.flags = bytes_of(self.flags() | flag);
+    }
+
+    #[inline]
+    pub(super) fn clear(&mut self, flag: u32) {
+        self.flags = bytes_of(self.flags() & !flag);
+    }
+
+    /// Moves the span out of its place, which keeps no labels.
+    #[inline]
+    pub(super) fn take(&mut self) -> Self {
+        Self {
+            labels: self.labels.take(),
+            ..*self
+        }
     }
 
     /// Returns the hash of the span in the table of callers.
@@ -149,13 +200,20 @@ impl PendingSpan {
         u64::from(!self.has(flag::ALREADY_COUNTED | flag::FILTERED | flag::SETTLED))
     }
 
-    /// Returns whether this is a producer span that has a consumer, and may get more.
-    pub(super) fn is_kept_producer(&self) -> bool {
+    /// Returns whether this is a counted client span that is saved for later server spans: a producer,
+    /// or one whose server span is late.
+    pub(super) fn is_kept_client(&self) -> bool {
+        let is_late = self.has(flag::LATE) && self.has(flag::COUNTED_ALONE);
         self.role == Role::Client
-            && self.has(flag::MESSAGING)
+            && (self.has(flag::MESSAGING) || is_late)
             && self.has(flag::SETTLED)
             && self.has(flag::IN_CALLERS)
             && !self.has(flag::CALLED_SEVERAL | flag::FILTERED)
+    }
+
+    /// Returns whether this is a server span that has counted without its client span.
+    pub(super) fn is_counted_server(&self) -> bool {
+        self.role == Role::Server && self.has(flag::COUNTED_ALONE)
     }
 
     /// Returns the half-edge that this span was created from.
@@ -170,6 +228,16 @@ impl PendingSpan {
             is_database: self.has(flag::DATABASE),
             is_nameless_database: self.has(flag::NAMELESS_DATABASE),
             is_root: self.has(flag::ROOT),
+            shares_id: false,
+            is_poll: false,
+            has_local_parent: self.has(flag::LOCAL_PARENT),
+            is_nested: self.has(flag::NESTED),
+            response: match self.flags() >> RESPONSE_SHIFT {
+                0 => Response::Unknown,
+                1 => Response::Success,
+                2 => Response::Redirect,
+                _ => Response::ServerError,
+            },
             // The ledger counted a filtered span on its arrival.
             is_already_counted: self.spans() == 0,
             is_failed: self.has(flag::FAILED),
@@ -188,6 +256,12 @@ impl PendingSpan {
     }
 }
 
+#[inline]
+fn bytes_of(flags: u32) -> [u8; 3] {
+    let [low, middle, high, _] = flags.to_le_bytes();
+    [low, middle, high]
+}
+
 /// The lists of a [`SpanArena`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SpanList {
@@ -195,6 +269,10 @@ pub(super) enum SpanList {
     Waiting = 0,
     /// Spans that the ledger has counted, and that are kept for later counterparts.
     Settled = 1,
+    /// Spans for which `wait` is over, and whose counterpart may well come late.
+    Late = 2,
+    /// Those whose counterpart hardly ever does, such as calls to external systems. They make room first.
+    Unlikely = 3,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -211,19 +289,15 @@ pub(super) struct SpanArena {
     /// The number of positions, used or free. They fill the blocks in order.
     places: usize,
     first_free: Option<u32>,
-    lists: [Ends; 2],
+    lists: [Ends; 4],
 }
 
 impl SpanArena {
     pub(super) fn len(&self, list: SpanList) -> usize {
-        let [waiting, settled] = &self.lists;
-        match list {
-            SpanList::Waiting => waiting.len,
-            SpanList::Settled => settled.len,
-        }
+        self.lists.get(list as usize).map_or(0, |ends| ends.len)
     }
 
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.lists.iter().all(|list| list.len == 0)
     }
 
@@ -260,10 +334,12 @@ impl SpanArena {
     }
 
     fn ends(&mut self, list: SpanList) -> &mut Ends {
-        let [waiting, settled] = &mut self.lists;
+        let [waiting, settled, late, unlikely] = &mut self.lists;
         match list {
             SpanList::Waiting => waiting,
             SpanList::Settled => settled,
+            SpanList::Late => late,
+            SpanList::Unlikely => unlikely,
         }
     }
 
@@ -290,22 +366,35 @@ impl SpanArena {
         position
     }
 
-    /// Moves a waiting span to the end of the list of settled spans.
-    pub(super) fn settle(&mut self, position: u32) {
-        let pending = self.get(position).expected();
-        if pending.is_some_and(|pending| !pending.has(flag::SETTLED)) {
+    /// Sets flags of a span. If it then belongs to another list, it moves to the end of that.
+    #[inline]
+    pub(super) fn set_flags(&mut self, position: u32, flags: u32) {
+        let Some(before) = self.get(position).expected().map(PendingSpan::flags) else {
+            return;
+        };
+        let moves = Self::list_with(before) != Self::list_with(before | flags);
+        if moves {
             self.unlink(position);
-            if let Some(pending) = self.get_mut(position) {
-                pending.set(flag::SETTLED);
-            }
+        }
+        if let Some(pending) = self.get_mut(position) {
+            pending.set(flags);
+        }
+        if moves {
             self.link(position);
         }
     }
 
     fn list_of(pending: &PendingSpan) -> SpanList {
-        match pending.has(flag::SETTLED) {
-            true => SpanList::Settled,
-            false => SpanList::Waiting,
+        Self::list_with(pending.flags())
+    }
+
+    #[inline]
+    fn list_with(flags: u32) -> SpanList {
+        match [flag::LATE, flag::UNLIKELY, flag::SETTLED].map(|flag| flags & flag != 0) {
+            [false, _, false] => SpanList::Waiting,
+            [false, _, true] => SpanList::Settled,
+            [true, false, _] => SpanList::Late,
+            [true, true, _] => SpanList::Unlikely,
         }
     }
 
@@ -369,10 +458,7 @@ impl SpanArena {
         self.unlink(position);
         let free = self.first_free.unwrap_or(NONE);
         let place = self.get_mut(position)?;
-        let pending = PendingSpan {
-            labels: place.labels.take(),
-            ..*place
-        };
+        let pending = place.take();
         place.next = free;
         // A location that was noted before must not find the span again.
         place.since = u64::MAX;

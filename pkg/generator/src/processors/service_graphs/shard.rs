@@ -1,10 +1,12 @@
 //! One shard of the edge store: the spans of some traces, with hash tables to find them by their
 //! own id and by that of their parent.
 
+use hashbrown::HashSet;
 use telemetry::Expected as _;
 
 use super::edge_store::Location;
 use super::half_edge::{HalfEdge, Role, TraceHash};
+use super::parent_log::ParentLog;
 use super::pending_spans::{PendingSpan, SpanArena, SpanList, flag};
 use super::span_index::SpanIndex;
 
@@ -17,6 +19,9 @@ const MAX_CALLEES: usize = 256;
 
 /// The most by which the clock of another generator may be ahead, in milliseconds.
 const CLOCK_DIFFERENCE_MS: i64 = 60_000;
+
+/// The least time between two searches for parents in a full store, in milliseconds.
+const SEARCH_INTERVAL_MS: u64 = 100;
 
 /// A trace id with its hash.
 #[derive(Clone, Copy, Debug)]
@@ -33,8 +38,18 @@ pub(super) struct Shard {
     /// The positions of spans that can be called, by the id of their parent.
     callees: SpanIndex,
     spans: SpanArena,
+    parents: ParentLog,
+    /// The last search of `parents`, in milliseconds since the Unix epoch.
+    searched_ms: i64,
     /// The number of waiting spans that the ledger has not counted yet.
     waiting_spans: u64,
+}
+
+impl Trace {
+    fn of(id: [u8; 16]) -> Self {
+        let hash = TraceHash::of(id, registry::KeyHasher::new());
+        Self { id, hash }
+    }
 }
 
 impl Shard {
@@ -43,9 +58,14 @@ impl Shard {
         self.spans.len(SpanList::Waiting)
     }
 
-    /// Returns whether the shard has neither waiting nor settled spans.
+    /// Returns the number of spans that are kept after `wait`.
+    pub(super) fn late_len(&self) -> usize {
+        self.spans.len(SpanList::Late) + self.spans.len(SpanList::Unlikely)
+    }
+
+    /// Returns whether the shard has no spans at all.
     pub(super) fn is_empty(&self) -> bool {
-        self.len() + self.spans.len(SpanList::Settled) == 0
+        self.spans.is_empty() && self.parents.is_empty()
     }
 
     /// Returns the number of waiting spans that the ledger has not counted yet.
@@ -55,16 +75,22 @@ impl Shard {
 
     /// Returns the memory in use, in bytes.
     pub(super) fn size(&self) -> usize {
-        self.spans.size() + self.callers.size() + self.callees.size()
+        self.spans.size() + self.callers.size() + self.callees.size() + self.parents.size()
     }
 
     /// Returns the arrival and position of each item that is saved or sent to another generator:
-    /// all waiting ones, and settled producers whose messages may have more consumers.
+    /// those that wait, and counted client spans that may well get more server spans.
     pub(super) fn arrivals(&self) -> impl Iterator<Item = (u64, u32)> {
-        let waiting = self.spans.iter(SpanList::Waiting);
-        let settled = self.spans.iter(SpanList::Settled);
-        let producers = settled.filter(|(_, pending)| pending.is_kept_producer());
-        let all = waiting.chain(producers);
+        let lists = [SpanList::Late, SpanList::Waiting, SpanList::Settled];
+        let all = lists.into_iter().flat_map(|list| self.spans.iter(list));
+        let all = all.filter(|(_, span)| match span.has(flag::SETTLED) {
+            true => span.is_kept_client(),
+            // The format cannot say that a server span is no call of its own.
+            false if span.role == Role::Server && !span.has(flag::MESSAGING) => {
+                !span.has(flag::DUPLICATE_CALL | flag::LOCAL_PARENT)
+            }
+            false => !span.has(flag::DUPLICATE_CALL),
+        });
         all.map(|(position, pending)| (pending.since(), position))
     }
 
@@ -171,7 +197,7 @@ impl Shard {
 
     /// Stores a span, and adds it to the hash tables in `indexes`: [`flag::IN_CALLERS`] and
     /// [`flag::IN_CALLEES`].
-    pub(super) fn insert(&mut self, mut pending: PendingSpan, trace: Trace, indexes: u16) -> u32 {
+    pub(super) fn insert(&mut self, mut pending: PendingSpan, trace: Trace, indexes: u32) -> u32 {
         pending.set(indexes);
         self.waiting_spans += pending.spans();
         let as_caller = trace.hash.with(pending.span_id);
@@ -189,7 +215,62 @@ impl Shard {
     /// Marks the span at a position as counted by the ledger. It stays for later counterparts.
     pub(super) fn settle(&mut self, position: u32) {
         self.waiting_spans -= self.get(position).map_or(0, PendingSpan::spans);
-        self.spans.settle(position);
+        self.spans.set_flags(position, flag::SETTLED);
+    }
+
+    /// Moves the span at a position to one of the lists for late counterparts.
+    pub(super) fn keep_late(&mut self, position: u32, trace: Trace, list: SpanList) {
+        if (self.get(position)).is_some_and(|span| span.role == Role::Client) {
+            self.remove_from_callees(position, trace);
+        }
+        let unlikely = u32::from(list == SpanList::Unlikely) * flag::UNLIKELY;
+        self.spans.set_flags(position, flag::LATE | unlikely);
+    }
+
+    /// Stores a counted span that matters only if it is the parent of a span without a counterpart.
+    #[inline]
+    pub(super) fn log_parent(&mut self, mut span: PendingSpan, most: usize) {
+        span.clear(flag::IN_CALLERS | flag::IN_CALLEES | flag::LATE);
+        span.set(flag::SETTLED);
+        self.parents.push(span, most);
+    }
+
+    /// Moves spans from the log of parents to the hash tables, if their trace has an expiring span
+    /// that may need them. Those that have been in the log for twice `wait_ms` are removed.
+    pub(super) fn recall_parents(&mut self, wait_ms: i64, now_ms: i64) {
+        if self.parents.is_empty() {
+            return;
+        }
+        self.searched_ms = now_ms;
+        let expired_ms = now_ms - wait_ms;
+        let expiring = |list| {
+            let spans = self.spans.iter(list).map(|(_, span)| span);
+            spans.take_while(|span| is_expired(span, expired_ms, now_ms))
+        };
+        let may_be_called = |span: &&PendingSpan| {
+            span.has(flag::IN_CALLEES) && !span.has(flag::LOCAL_PARENT | flag::CALL_RECORD)
+        };
+        let settled = expiring(SpanList::Settled).filter(may_be_called);
+        let needy = expiring(SpanList::Waiting).chain(settled);
+        let traces: HashSet<_> = needy.map(|span| span.trace_id).collect();
+        if !traces.is_empty() {
+            for span in self.parents.take(&traces) {
+                let trace = Trace::of(span.trace_id);
+                let is_callee = span.role == Role::Internal
+                    && self.has_room_for_callee(trace, span.parent_span_id);
+                let as_callee = u32::from(is_callee) * flag::IN_CALLEES;
+                self.insert(span, trace, flag::IN_CALLERS | as_callee);
+            }
+        }
+        // A child can arrive up to `wait` after its parent, and searches only when it expires.
+        let oldest_ms = expired_ms.saturating_sub(wait_ms);
+        self.parents
+            .expire(|span| is_expired(span, oldest_ms, now_ms));
+    }
+
+    /// Returns whether expiring spans now would search the log of parents too often.
+    pub(super) fn has_just_searched(&self, now_ms: i64) -> bool {
+        self.searched_ms.abs_diff(now_ms) < SEARCH_INTERVAL_MS
     }
 
     /// Removes the span at a position from the callees, because its caller was found.
@@ -235,20 +316,13 @@ impl Shard {
 
     /// Returns the trace of the span at a position.
     pub(super) fn trace_of(&self, position: u32) -> Option<Trace> {
-        let id = self.get(position)?.trace_id;
-        let hash = TraceHash::of(id, registry::KeyHasher::new());
-        Some(Trace { id, hash })
+        Some(Trace::of(self.get(position)?.trace_id))
     }
 
     /// Returns the first span of a list if its waiting time is over.
-    ///
-    /// A span with an arrival in the future expires as well: it came while a clock was ahead, and
-    /// would block all spans after it.
     pub(super) fn next_expired(&self, list: SpanList, expired_ms: i64, now_ms: i64) -> Option<u32> {
         let first = self.spans.first(list)?;
-        let since_ms = self.get(first)?.since_ms();
-        let is_expired = since_ms <= expired_ms || since_ms > now_ms + CLOCK_DIFFERENCE_MS;
-        is_expired.then_some(first)
+        is_expired(self.get(first)?, expired_ms, now_ms).then_some(first)
     }
 
     /// Frees memory that is no longer needed.
@@ -257,4 +331,10 @@ impl Shard {
         self.callers.shrink();
         self.callees.shrink();
     }
+}
+
+/// Returns whether a span arrived by `expired_ms`. A span with an arrival in the future expires as
+/// well: it came while a clock was ahead, and would block all spans after it.
+fn is_expired(span: &PendingSpan, expired_ms: i64, now_ms: i64) -> bool {
+    span.since_ms() <= expired_ms || span.since_ms() > now_ms + CLOCK_DIFFERENCE_MS
 }

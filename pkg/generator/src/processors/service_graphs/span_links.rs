@@ -1,37 +1,17 @@
 //! Span links of consumer spans. Each link leads to the producer of a message that the span
 //! received, such as those of a batch.
 
-use otlp::{AnyValue, Span};
+use otlp::Span;
 
 use super::ServiceGraphs;
 use super::half_edge::HalfEdge;
-use crate::attributes::{KeyIndex, Values, WantedKeys};
 use crate::id_padding::padded;
-use crate::semantic_conventions::names;
 
 /// The most half-edges of a span with links. SDKs allow so many links by default:
 /// <https://opentelemetry.io/docs/specs/otel/trace/sdk/#span-limits>.
 const MAX_LINKS: usize = 128;
 
 impl ServiceGraphs {
-    /// Returns the kind that a client span has in the graph. The conventions make a span that receives
-    /// messages a client: <https://opentelemetry.io/docs/specs/semconv/messaging/messaging-spans/>.
-    pub(super) fn kind_of_client(&self, span: &Span<'_>, values: Values<'_, '_>) -> i32 {
-        const INTERNAL: i32 = 1;
-        const CONSUMER: i32 = 5;
-        let mut operations = self.operations.iter();
-        let receives =
-            operations.any(|key| values.in_span(*key) == Some(AnyValue::String(b"receive")));
-        if receives && has_any(*span) {
-            CONSUMER
-        } else if receives && self.peers.callee(values).is_none() {
-            // Otherwise it would seem to call the spans that process its messages.
-            INTERNAL
-        } else {
-            span.kind
-        }
-    }
-
     /// Returns a half-edge for each message that a span has consumed: for each of its links, and
     /// for its parent unless a link leads to it.
     pub(crate) fn half_edges_of_links<'a>(
@@ -63,15 +43,6 @@ impl ServiceGraphs {
         });
         links.chain(parent).take(MAX_LINKS)
     }
-}
-
-/// Returns the attributes with the operation of a messaging span, if they are needed.
-pub(super) fn operation_keys(is_needed: bool, wanted: &mut WantedKeys) -> Vec<KeyIndex> {
-    let names = names("messaging.operation.type").into_iter();
-    names
-        .filter(|_| is_needed)
-        .map(|name| wanted.want(name))
-        .collect()
 }
 
 /// Returns whether a span has valid links.
