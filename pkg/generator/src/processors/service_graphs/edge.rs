@@ -3,7 +3,8 @@
 
 use registry::{KeyHasher, LaneKey, MAX_METRICS, Update};
 
-use super::half_edge::{HalfEdge, Role, SharedLabels};
+use super::half_edge::{HalfEdge, Role};
+use super::side_labels::SharedLabels;
 use super::span_roles::Response;
 
 const NANOS_PER_SECOND: f64 = 1e9;

@@ -15,7 +15,7 @@ use telemetry::Expected as _;
 
 use super::edge::Observed;
 use super::edge_updates::EdgeUpdates;
-use super::half_edge::{HalfEdge, SharedLabels, TraceHash};
+use super::half_edge::{HalfEdge, TraceHash};
 use super::knowledge::Knowledge;
 use super::label_cache::{LabelCache, SpanIdSharing};
 use super::local_parents;
@@ -23,6 +23,7 @@ use super::matching::Matcher;
 use super::outcome_recorder::OutcomeRecorder;
 use super::pending_spans::PendingSpan;
 use super::shard::{Shard, Trace};
+use super::side_labels::SharedLabels;
 
 /// The number of shards: twice the threads of a generator on a large machine.
 const SHARDS: usize = 32;

@@ -6,10 +6,11 @@ use telemetry::Expected as _;
 use super::edge::{Connection, Edge, EdgeLabels};
 use super::edge_store::EdgeRules;
 use super::expiry::ExpiredEdge;
-use super::half_edge::{HalfEdge, Role, SharedLabels};
+use super::half_edge::{HalfEdge, Role};
 use super::label_cache::SpanIdSharing;
 use super::learned_targets::Lesson;
 use super::outcome_recorder::{MatchEvent, MatchedSpan};
+use super::side_labels::SharedLabels;
 use super::span_roles::Response;
 use crate::span_ledger::{DiscardReason, Discarded};
 

@@ -6,11 +6,13 @@
 //! server span of an ordinary call must not make a second edge, and these may arrive in any order.
 
 use super::edge::Connection;
-use super::half_edge::{HalfEdge, Role, SharedLabels};
+use super::half_edge::{HalfEdge, Role};
 use super::knowledge::Knowledge;
 use super::matching::{Matcher, is_open_server};
-use super::pending_spans::{PendingSpan, SpanList, flag};
+use super::pending_spans::{PendingSpan, flag};
 use super::shard::Trace;
+use super::side_labels::SharedLabels;
+use super::span_arena::SpanList;
 use crate::span_ledger::DiscardReason;
 
 /// The most spans of one service between the call that it receives and one that it makes.

@@ -3,7 +3,7 @@
 
 use hashbrown::HashMap;
 
-use super::half_edge::{SharedLabels, SideLabels};
+use super::side_labels::{SharedLabels, SideLabels};
 
 /// How long a name without calls keeps its place, in milliseconds: the default of `stale_duration`.
 const UNUSED_MS: u64 = 15 * 60_000;

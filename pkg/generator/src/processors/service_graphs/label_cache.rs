@@ -10,8 +10,9 @@ use model::LabelSetBuf;
 use parking_lot::{Mutex, RwLock};
 use registry::InvalidLabels;
 
-use super::half_edge::{HalfEdge, Role, SharedLabels, SideLabels};
+use super::half_edge::{HalfEdge, Role};
 use super::knowledge::Knowledge;
+use super::side_labels::{SharedLabels, SideLabels};
 
 /// The number of label sets up to which unused ones are kept.
 const SPARE: usize = 16_384;

@@ -6,7 +6,8 @@ use overrides::EdgeSide;
 use registry::InvalidLabels;
 
 use super::edge::{Connection, EdgeLabels};
-use super::half_edge::{HalfEdge, Role, SharedLabels};
+use super::half_edge::{HalfEdge, Role};
+use super::side_labels::SharedLabels;
 use super::{DATABASE, PEER, QUEUE, ResourceSide, SERVICE, SPAN_NAME, SPARE_QUEUE, ServiceGraphs};
 use crate::attributes::{KeySet, Values};
 use crate::labels::{LabelLimits, LabelWriter};

@@ -1,10 +1,11 @@
 //! Recognizes the other side of a call that was [counted alone](super::unpaired_calls), so that the
 //! call does not count again.
 
-use super::half_edge::{HalfEdge, SharedLabels};
+use super::half_edge::HalfEdge;
 use super::matching::{Matcher, is_open_server};
 use super::pending_spans::{PendingSpan, flag};
 use super::shard::Trace;
+use super::side_labels::SharedLabels;
 use crate::span_ledger::DiscardReason;
 
 impl Matcher<'_> {

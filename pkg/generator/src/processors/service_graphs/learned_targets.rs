@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use hashbrown::{HashMap, HashSet};
 
-use super::half_edge::{SharedLabels, SideLabels};
+use super::side_labels::{SharedLabels, SideLabels};
 
 /// The most targets of a tenant.
 const MAX_TARGETS: usize = 4_096;

@@ -9,10 +9,11 @@
 use super::edge::{Connection, Edge, EdgeLabels, connection};
 use super::edge_store::EdgeRules;
 use super::edge_updates::EdgeUpdates;
-use super::half_edge::{HalfEdge, Role, SharedLabels};
+use super::half_edge::{HalfEdge, Role};
 use super::label_cache::HalfLabels;
 use super::pending_spans::{PendingSpan, flag};
 use super::shard::{Shard, Trace};
+use super::side_labels::SharedLabels;
 use crate::span_ledger::DiscardReason;
 
 /// Adds spans to one locked shard of the store, or removes expired ones.

@@ -1,20 +1,13 @@
-//! The spans in a shard of the edge store: an arena with linked lists in the order of arrival.
-//!
-//! All spans of a [list](SpanList) stay for the same time, so its first span is always the next to
-//! expire, and no timer or search is needed. The arena consists of blocks that never move, so that
-//! growing copies nothing.
+//! A span in the edge store, packed into 88 bytes.
 
-use prefetch_index::prefetch_index;
 use registry::KeyHasher;
-use telemetry::Expected as _;
 
-use super::half_edge::{HalfEdge, Role, SharedLabels, TraceHash};
+use super::half_edge::{HalfEdge, Role, TraceHash};
+use super::side_labels::SharedLabels;
 use super::span_roles::Response;
 
 /// Ends a list.
-const NONE: u32 = u32::MAX;
-/// The number of spans in a block.
-const BLOCK: usize = 64;
+pub(super) const NONE: u32 = u32::MAX;
 
 /// The low bits of [`PendingSpan::since`], for the position of the span in its push.
 const PLACE_BITS: u32 = 20;
@@ -77,8 +70,9 @@ pub(super) struct PendingSpan {
     /// The arrival: milliseconds since the Unix epoch, and in the low bits the position in the
     /// push. So it gives the order of arrival across shards.
     since: u64,
-    next: u32,
-    previous: u32,
+    /// Its neighbors in its list of the arena.
+    pub(super) next: u32,
+    pub(super) previous: u32,
     /// The first service that this client span has called; 0 for none. For a server span, the number
     /// of paired calls to its service before it.
     pub(super) called: u32,
@@ -150,7 +144,7 @@ impl PendingSpan {
     }
 
     #[inline]
-    fn flags(&self) -> u32 {
+    pub(super) fn flags(&self) -> u32 {
         let [low, middle, high] = self.flags;
         u32::from_le_bytes([low, middle, high, 0])
     }
@@ -169,6 +163,11 @@ impl PendingSpan {
     #[inline]
     pub(super) fn clear(&mut self, flag: u32) {
         self.flags = bytes_of(self.flags() & !flag);
+    }
+
+    /// Marks a free place, so that a location that was noted before does not find the span again.
+    pub(super) fn forget_arrival(&mut self) {
+        self.since = u64::MAX;
     }
 
     /// Moves the span out of its place, which keeps no labels.
@@ -260,223 +259,4 @@ impl PendingSpan {
 fn bytes_of(flags: u32) -> [u8; 3] {
     let [low, middle, high, _] = flags.to_le_bytes();
     [low, middle, high]
-}
-
-/// The lists of a [`SpanArena`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SpanList {
-    /// Spans that wait for a counterpart.
-    Waiting = 0,
-    /// Spans that the ledger has counted, and that are kept for later counterparts.
-    Settled = 1,
-    /// Spans for which `wait` is over, and whose counterpart may well come late.
-    Late = 2,
-    /// Those whose counterpart hardly ever does, such as calls to external systems. They make room first.
-    Unlikely = 3,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Ends {
-    first: Option<u32>,
-    last: Option<u32>,
-    len: usize,
-}
-
-/// The spans of one shard.
-#[derive(Debug, Default)]
-pub(super) struct SpanArena {
-    blocks: Vec<Vec<PendingSpan>>,
-    /// The number of positions, used or free. They fill the blocks in order.
-    places: usize,
-    first_free: Option<u32>,
-    lists: [Ends; 4],
-}
-
-impl SpanArena {
-    pub(super) fn len(&self, list: SpanList) -> usize {
-        self.lists.get(list as usize).map_or(0, |ends| ends.len)
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.lists.iter().all(|list| list.len == 0)
-    }
-
-    /// Returns the memory in use, in bytes.
-    pub(super) fn size(&self) -> usize {
-        let places: usize = self.blocks.iter().map(Vec::capacity).sum();
-        places * size_of::<PendingSpan>()
-    }
-
-    #[inline]
-    pub(super) fn get(&self, position: u32) -> Option<&PendingSpan> {
-        let position = position as usize;
-        self.blocks.get(position / BLOCK)?.get(position % BLOCK)
-    }
-
-    #[inline]
-    pub(super) fn get_mut(&mut self, position: u32) -> Option<&mut PendingSpan> {
-        let position = position as usize;
-        self.blocks
-            .get_mut(position / BLOCK)?
-            .get_mut(position % BLOCK)
-    }
-
-    /// Starts to load the oldest span of a list.
-    #[inline]
-    pub(super) fn prefetch_first(&self, list: SpanList) {
-        if let Some(position) = self.first(list).map(|position| position as usize)
-            && let Some(block) = self.blocks.get(position / BLOCK)
-        {
-            // A span lies in two cache lines.
-            prefetch_index(block, position % BLOCK);
-            prefetch_index(block, position % BLOCK + 1);
-        }
-    }
-
-    fn ends(&mut self, list: SpanList) -> &mut Ends {
-        let [waiting, settled, late, unlikely] = &mut self.lists;
-        match list {
-            SpanList::Waiting => waiting,
-            SpanList::Settled => settled,
-            SpanList::Late => late,
-            SpanList::Unlikely => unlikely,
-        }
-    }
-
-    /// Returns the spans of a list with their positions, in the order of arrival.
-    pub(super) fn iter(&self, list: SpanList) -> impl Iterator<Item = (u32, &PendingSpan)> {
-        let mut next = self.first(list);
-        std::iter::from_fn(move || {
-            let position = next?;
-            let pending = self.get(position).expected()?;
-            next = (pending.next != NONE).then_some(pending.next);
-            Some((position, pending))
-        })
-    }
-
-    /// Returns the position of the oldest span in a list.
-    pub(super) fn first(&self, list: SpanList) -> Option<u32> {
-        self.lists.get(list as usize)?.first
-    }
-
-    /// Stores a span at the end of its list.
-    pub(super) fn push(&mut self, pending: PendingSpan) -> u32 {
-        let position = self.place(pending);
-        self.link(position);
-        position
-    }
-
-    /// Sets flags of a span. If it then belongs to another list, it moves to the end of that.
-    #[inline]
-    pub(super) fn set_flags(&mut self, position: u32, flags: u32) {
-        let Some(before) = self.get(position).expected().map(PendingSpan::flags) else {
-            return;
-        };
-        let moves = Self::list_with(before) != Self::list_with(before | flags);
-        if moves {
-            self.unlink(position);
-        }
-        if let Some(pending) = self.get_mut(position) {
-            pending.set(flags);
-        }
-        if moves {
-            self.link(position);
-        }
-    }
-
-    fn list_of(pending: &PendingSpan) -> SpanList {
-        Self::list_with(pending.flags())
-    }
-
-    #[inline]
-    fn list_with(flags: u32) -> SpanList {
-        match [flag::LATE, flag::UNLIKELY, flag::SETTLED].map(|flag| flags & flag != 0) {
-            [false, _, false] => SpanList::Waiting,
-            [false, _, true] => SpanList::Settled,
-            [true, false, _] => SpanList::Late,
-            [true, true, _] => SpanList::Unlikely,
-        }
-    }
-
-    fn link(&mut self, position: u32) {
-        let Some(list) = self.get(position).expected().map(Self::list_of) else {
-            return;
-        };
-        let ends = self.ends(list);
-        let last = ends.last.replace(position);
-        ends.first.get_or_insert(position);
-        ends.len += 1;
-        if let Some(pending) = self.get_mut(position) {
-            pending.next = NONE;
-            pending.previous = last.unwrap_or(NONE);
-        }
-        if let Some(last) = last.and_then(|last| self.get_mut(last).expected()) {
-            last.next = position;
-        }
-    }
-
-    fn unlink(&mut self, position: u32) {
-        let Some(pending) = self.get(position).expected() else {
-            return;
-        };
-        let (list, next, previous) = (Self::list_of(pending), pending.next, pending.previous);
-        let link = |position: u32| (position != NONE).then_some(position);
-        match self.get_mut(previous) {
-            Some(previous) => previous.next = next,
-            None => self.ends(list).first = link(next),
-        }
-        match self.get_mut(next) {
-            Some(next) => next.previous = previous,
-            None => self.ends(list).last = link(previous),
-        }
-        self.ends(list).len -= 1;
-    }
-
-    fn place(&mut self, pending: PendingSpan) -> u32 {
-        if let Some(position) = self.first_free
-            && let Some(place) = self.get_mut(position).expected()
-        {
-            let next = place.next;
-            *place = pending;
-            self.first_free = (next != NONE).then_some(next);
-            return position;
-        }
-        let block = self.places / BLOCK;
-        if self.blocks.len() <= block {
-            self.blocks.push(Vec::new());
-        }
-        if let Some(block) = self.blocks.get_mut(block).expected() {
-            block.push(pending);
-        }
-        self.places += 1;
-        (self.places - 1) as u32
-    }
-
-    /// Removes a span from its list and from the arena.
-    pub(super) fn remove(&mut self, position: u32) -> Option<PendingSpan> {
-        self.get(position)?;
-        self.unlink(position);
-        let free = self.first_free.unwrap_or(NONE);
-        let place = self.get_mut(position)?;
-        let pending = place.take();
-        place.next = free;
-        // A location that was noted before must not find the span again.
-        place.since = u64::MAX;
-        self.first_free = Some(position);
-        if self.is_empty() {
-            // One block is kept, so that a store that is often empty does not allocate each time.
-            self.blocks.truncate(1);
-            self.blocks.iter_mut().for_each(Vec::clear);
-            self.places = 0;
-            self.first_free = None;
-        }
-        Some(pending)
-    }
-
-    /// Frees all memory if there is no span.
-    pub(super) fn shrink(&mut self) {
-        if self.is_empty() {
-            *self = Self::default();
-        }
-    }
 }

@@ -6,11 +6,12 @@
 use hashbrown::HashSet;
 
 use super::edge_updates::EdgeUpdates;
-use super::half_edge::{HalfEdge, Role, SharedLabels};
+use super::half_edge::{HalfEdge, Role};
 use super::label_cache::HalfLabels;
 use super::matching::Matcher;
 use super::pending_spans::{PendingSpan, flag};
 use super::shard::Trace;
+use super::side_labels::SharedLabels;
 
 impl EdgeUpdates {
     /// Learns from such calls within one push, before its spans are matched.

@@ -176,7 +176,8 @@ impl Targets {
         }
         let of_address = addresses.first().map(Address::node_name);
         let names = [peer, of_address.as_deref(), rpc].into_iter().flatten();
-        let mut names = names.filter(|name| !is_generated(name));
+        // A host name with a domain says something even if it has a UUID.
+        let mut names = names.filter(|name| name.contains('.') || !is_generated(name));
         targets.name = names.next().unwrap_or_default().into();
         let named = addresses.first().filter(|address| !address.is_resolved());
         targets.host = named.map(|address| xxh3_64(address.host.as_bytes()));

@@ -5,11 +5,13 @@
 
 use super::edge::Connection;
 use super::expiry::ExpiredEdge;
-use super::half_edge::{Role, SharedLabels};
+use super::half_edge::Role;
 use super::knowledge::Knowledge;
 use super::matching::Matcher;
-use super::pending_spans::{PendingSpan, SpanList, flag};
+use super::pending_spans::{PendingSpan, flag};
 use super::shard::Trace;
+use super::side_labels::SharedLabels;
+use super::span_arena::SpanList;
 
 /// How long after `wait` a counterpart is still recognized, in milliseconds. It covers a Collector's
 /// five minutes of retries, as the default slack does.
