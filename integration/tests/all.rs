@@ -60,6 +60,7 @@ mod settings_reload;
 mod shutdown_collection;
 mod skipped_tests;
 mod slow_and_many_connections;
+mod slow_requests;
 mod startup_errors;
 mod tempo_metric_names;
 mod tenant_deletion;
