@@ -17,6 +17,7 @@ pub struct GroundTruth {
     pub spans: Spans,
     edges: Vec<Edge>,
     unpaired: Vec<Unpaired>,
+    services: Vec<Service>,
 }
 
 /// Numbers of spans: `generated = in_edges + unpaired + without_edge`.
@@ -55,6 +56,14 @@ struct Unpaired {
     spans: u64,
 }
 
+#[derive(Clone, Debug, Deserialize)]
+struct Service {
+    service: String,
+    kind: String,
+    spans: u64,
+    failed: u64,
+}
+
 /// Values of series by name, labels and bucket bound. The bound is the bits of a number, because
 /// its text can differ.
 type Series = BTreeMap<(String, Labels, Option<u64>), f64>;
@@ -68,6 +77,19 @@ impl GroundTruth {
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let bytes = std::fs::read(path).with_context(|| format!("{}", path.display()))?;
         serde_json::from_slice(&bytes).with_context(|| format!("{}", path.display()))
+    }
+
+    /// Adds the truth of another run for the same tenant.
+    pub fn add(&mut self, other: Self) {
+        self.traces += other.traces;
+        self.spans.generated += other.spans.generated;
+        self.spans.in_edges += other.spans.in_edges;
+        self.spans.unpaired += other.spans.unpaired;
+        self.spans.without_edge += other.spans.without_edge;
+        self.spans.repeated += other.spans.repeated;
+        self.edges.extend(other.edges);
+        self.unpaired.extend(other.unpaired);
+        self.services.extend(other.services);
     }
 
     /// Compares all series of a scrape with the expected ones. `bounds` are the configured buckets;
@@ -119,6 +141,31 @@ impl GroundTruth {
         Ok(differences)
     }
 
+    /// Compares the calls and errors in span metrics with the expected ones, for each service and span
+    /// kind. Returns a line for each difference.
+    #[must_use]
+    pub fn differences_of_calls(&self, generated: &Exposition) -> Vec<String> {
+        let mut want = BTreeMap::<_, (f64, f64)>::new();
+        for calls in &self.services {
+            let sum = want.entry((&calls.service, &calls.kind)).or_default();
+            *sum = (sum.0 + calls.spans as f64, sum.1 + calls.failed as f64);
+        }
+        let mut differences = Vec::new();
+        for ((service, kind), want) in want {
+            let kind = format!("SPAN_KIND_{}", kind.to_uppercase());
+            let all = [("service", service.as_str()), ("span_kind", &kind)];
+            let failed = [&all[..], &[("status_code", "STATUS_CODE_ERROR")]].concat();
+            let sum = |labels| generated.sum("traces_spanmetrics_calls_total", labels);
+            let got = (sum(&all), sum(&failed));
+            if got != want {
+                differences.push(format!(
+                    "calls and errors of {all:?}: {got:?}, but should be {want:?}"
+                ));
+            }
+        }
+        differences
+    }
+
     fn series(&self, bounds: &[f64]) -> Series {
         let mut series = Series::new();
         for edge in &self.edges {
@@ -135,7 +182,7 @@ impl GroundTruth {
             for (metric, count) in [("total", edge.requests), ("failed_total", edge.failed)] {
                 if count > 0 {
                     let name = format!("traces_service_graph_request_{metric}");
-                    series.insert((name, labels.clone(), None), count as f64);
+                    *series.entry((name, labels.clone(), None)).or_default() += count as f64;
                 }
             }
             for (side, durations) in [
@@ -153,7 +200,7 @@ impl GroundTruth {
                 ("connection_type", &unpaired.connection_type),
             ]);
             let name = "traces_service_graph_unpaired_spans_total".to_owned();
-            series.insert((name, labels, None), unpaired.spans as f64);
+            *series.entry((name, labels, None)).or_default() += unpaired.spans as f64;
         }
         series
     }
@@ -175,12 +222,15 @@ fn histogram(series: &mut Series, name: &str, labels: &Labels, durations: &[u64]
             labels.clone(),
             Some(bound.to_bits()),
         );
-        series.insert(id, within as f64);
+        *series.entry(id).or_default() += within as f64;
     }
-    let count = durations.len() as f64;
-    series.insert((format!("{name}_count"), labels.clone(), None), count);
-    let sum = seconds.iter().sum();
-    series.insert((format!("{name}_sum"), labels.clone(), None), sum);
+    for (suffix, value) in [
+        ("count", seconds.len() as f64),
+        ("sum", seconds.iter().sum()),
+    ] {
+        let id = (format!("{name}_{suffix}"), labels.clone(), None);
+        *series.entry(id).or_default() += value;
+    }
 }
 
 /// Returns the labels that are not empty.
@@ -217,7 +267,8 @@ traces_service_graph_unpaired_spans_total{connection_type=\"messaging_system\",s
             }],
             "unpaired": [
                 {"service": "c", "side": "server", "connection_type": "messaging_system", "spans": 4}
-            ]
+            ],
+            "services": []
         }"#;
         let truth: GroundTruth = serde_json::from_str(truth).unwrap();
         let generated = Exposition::parse(generated).unwrap();

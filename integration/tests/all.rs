@@ -61,6 +61,7 @@ mod shutdown_collection;
 mod skipped_tests;
 mod slow_and_many_connections;
 mod slow_requests;
+mod spangen_incidents;
 mod startup_errors;
 mod tempo_metric_names;
 mod tenant_deletion;

@@ -7,15 +7,14 @@ use std::process::Stdio;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use spanmill_integration::binaries::binary;
-use spanmill_integration::ledger::Ledger;
 use spanmill_integration::quick::full_or;
 use spanmill_integration::spanmill::SINGLE_TENANT;
-use spanmill_integration::{GroundTruth, Spanmill, eventually};
+use spanmill_integration::{GroundTruth, Spanmill};
 use tokio::process::Command;
 
 /// Returns the number of spans to send: enough for 100,000 traces, or 10,000 in a quick run.
 fn spans_to_send() -> u64 {
-    full_or(560_000, 56_000)
+    full_or(580_000, 58_000)
 }
 
 /// Histogram buckets, with a high resolution for the durations of the web shop.
@@ -52,10 +51,18 @@ async fn spanmill() -> anyhow::Result<Spanmill> {
 /// Runs spangen until it ends and checks that all spans were accepted. Returns their number,
 /// including repeated ones.
 async fn send(spanmill: &Spanmill, truth: &Path) -> anyhow::Result<u64> {
+    // With `peer.service`, a client span whose server span is late makes an edge to a virtual node.
+    let topology = spanmill.directory().join("topology.yaml");
+    let mut print = Command::new(binary("spangen")?);
+    let shop = print.arg("--print-topology").output().await?.stdout;
+    std::fs::write(&topology, [&shop[..], b"peer_service: true\n"].concat())?;
     let output = Command::new(binary("spangen")?)
         .args(["--json", "--quiet", "--seed=7", "--rate=max"])
         .args(["--split=3", "--shuffle=64", "--repeat=5"])
         .args(["--late=2:1s", "--late=1:17s", "--incidents=2s"])
+        .args(["--incident=errors in payments", "--incident=slow database"])
+        .arg("--compatibility=tempo")
+        .arg(format!("--topology={}", topology.display()))
         .arg(format!("--wait={WAIT}"))
         .arg(format!("--spans={}", spans_to_send()))
         .arg(format!("--endpoint={}", spanmill.otlp_grpc()))
@@ -77,25 +84,13 @@ async fn send(spanmill: &Spanmill, truth: &Path) -> anyhow::Result<u64> {
     sent.context("no number of spans")
 }
 
-/// Returns the ledger when no span waits for the other side of its call.
-async fn settled(spanmill: &Spanmill) -> anyhow::Result<Ledger> {
-    eventually("every span to be counted or given up", || async {
-        let metrics = spanmill.metrics().await?;
-        let name = "spanmill_generator_processor_service_graphs_waiting_spans";
-        let waiting = metrics.sum(name, &[]);
-        ensure!(waiting == 0.0, "{waiting} spans wait");
-        Ledger::check(&metrics)
-    })
-    .await
-}
-
 #[tokio::test]
 async fn every_edge_is_counted_once_and_none_is_invented() -> anyhow::Result<()> {
     let spanmill = spanmill().await?;
     let file = spanmill.directory().join("truth.json");
     let sent = send(&spanmill, &file).await?;
     let truth = GroundTruth::read(&file)?;
-    let traces = spans_to_send() / 28 * 5;
+    let traces = spans_to_send() / 29 * 5;
     ensure!(truth.traces >= traces, "only {} traces", truth.traces);
     let spans = truth.spans;
     ensure!(
@@ -103,7 +98,7 @@ async fn every_edge_is_counted_once_and_none_is_invented() -> anyhow::Result<()>
         "{sent} sent, but {spans:?}"
     );
 
-    let ledger = settled(&spanmill).await?;
+    let ledger = spanmill.settled().await?;
     let differences = truth.differences(&spanmill.generated(SINGLE_TENANT).await?, &BOUNDS)?;
     ensure!(
         differences.is_empty(),

@@ -45,7 +45,8 @@ until grep -q '^ready$' spanmill.out; do
   sleep 0.1
 done
 grep '^This is a quick build' spanmill.out || true
-"$binaries/spangen" --incidents 3m --quiet >spangen.log 2>&1 &
+"$binaries/spangen" --incidents 3m --incident 'errors in payments' --incident 'slow database' \
+  --quiet >spangen.log 2>&1 &
 spangen=$!
 
 cat <<WHERE

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
+use crate::ground_truth::Rules;
 use crate::request_queue::{Late, Scatter};
 
 /// Generates OpenTelemetry traces, to try out or load test spanmill.
@@ -62,6 +63,15 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", value_parser = parse_interval, help_heading = "Traces", conflicts_with = "profile")]
     pub(crate) incidents: Option<Duration>,
 
+    /// Simulate only the incident with this name. Can be repeated [default: all]
+    #[arg(
+        long,
+        value_name = "NAME",
+        help_heading = "Traces",
+        requires = "incidents"
+    )]
+    pub(crate) incident: Vec<String>,
+
     /// For benchmarks: spans of a fixed size (630 bytes, 13 attributes) instead of a topology
     #[arg(long, value_enum, value_name = "NAME", help_heading = "Traces")]
     pub(crate) profile: Option<Profile>,
@@ -92,10 +102,14 @@ pub(crate) struct Args {
     )]
     pub(crate) truth: Option<PathBuf>,
 
-    /// Value of the server's setting service_graphs.wait. Spans that arrive further apart make no
-    /// edge
+    /// Value of the server's setting service_graphs.wait. It decides the edges of spans that
+    /// arrive further apart
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime::parse_duration, help_heading = "Ground truth")]
     pub(crate) wait: Duration,
+
+    /// Value of the server's setting metrics_generator.compatibility, if it is set
+    #[arg(long, value_enum, value_name = "NAME", help_heading = "Ground truth")]
+    pub(crate) compatibility: Option<Compatibility>,
 
     /// Distribute the spans of each trace over N requests
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_count, help_heading = "Order of delivery")]
@@ -189,6 +203,13 @@ pub(crate) enum Profile {
     Reference,
 }
 
+/// Other systems whose rules for service graphs a server can follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Compatibility {
+    /// The rules of Grafana Tempo.
+    Tempo,
+}
+
 /// The rate at which to send.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Rate {
@@ -269,6 +290,14 @@ impl Args {
         } else {
             SHORT
         }
+    }
+
+    /// Returns the rules of the ground truth; `None` if it is not needed.
+    pub(crate) fn rules(&self) -> Option<Rules> {
+        self.truth.is_some().then_some(Rules {
+            wait: self.wait,
+            like_tempo: self.compatibility == Some(Compatibility::Tempo),
+        })
     }
 
     /// Returns how to distribute spans over requests.

@@ -1,4 +1,5 @@
-//! The ground truth for tests of service graphs: the exact edges of all generated traces.
+//! The ground truth for tests of service graphs: the exact edges of all generated traces, and the
+//! spans of each service.
 //!
 //! It is computed from the traces before they are encoded, without any code of spanmill's
 //! processors.
@@ -8,10 +9,11 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::request_template::TemplateValues;
+use crate::trace::Kind;
 
 mod trace_edges;
 
-pub(crate) use trace_edges::TraceEdges;
+pub(crate) use trace_edges::{Rules, TraceEdges};
 
 /// The service graph of the spans generated so far.
 #[derive(Debug, Default)]
@@ -20,6 +22,7 @@ pub(crate) struct GroundTruth {
     spans: Spans,
     edges: BTreeMap<EdgeKey, Requests>,
     unpaired: BTreeMap<UnpairedSpan, u64>,
+    services: BTreeMap<ServiceKey, Calls>,
 }
 
 /// Numbers of spans: `generated = in_edges + unpaired + without_edge`.
@@ -29,7 +32,7 @@ pub(crate) struct Spans {
     pub(crate) generated: u64,
     /// Spans that are a side of an edge.
     pub(crate) in_edges: u64,
-    /// Spans whose other side is missing or arrives too late.
+    /// Spans without an edge, because their other side is missing or arrives too late.
     pub(crate) unpaired: u64,
     /// Internal spans, which have no edge.
     pub(crate) without_edge: u64,
@@ -85,6 +88,20 @@ pub(crate) struct Requests {
     pub(crate) messaging_nanoseconds: Vec<u64>,
 }
 
+/// The spans of one kind in a service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct ServiceKey {
+    service: String,
+    kind: Kind,
+}
+
+/// A number of spans, and how many of them failed.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+struct Calls {
+    spans: u64,
+    failed: u64,
+}
+
 /// The format of the file.
 #[derive(Serialize)]
 struct File<'a> {
@@ -92,6 +109,15 @@ struct File<'a> {
     spans: Spans,
     edges: Vec<Edge<'a>>,
     unpaired: Vec<Unpaired<'a>>,
+    services: Vec<Service<'a>>,
+}
+
+#[derive(Serialize)]
+struct Service<'a> {
+    #[serde(flatten)]
+    key: &'a ServiceKey,
+    #[serde(flatten)]
+    calls: &'a Calls,
 }
 
 #[derive(Serialize)]
@@ -125,15 +151,21 @@ impl GroundTruth {
             };
             requests.requests += 1;
             requests.failed += u64::from(edge.failed);
-            for (durations, length) in [
-                (&mut requests.client_nanoseconds, edge.client),
-                (&mut requests.server_nanoseconds, edge.server),
-                (&mut requests.messaging_nanoseconds, edge.messaging),
+            for (durations, length, overrun) in [
+                (&mut requests.client_nanoseconds, edge.client, 0),
+                (&mut requests.server_nanoseconds, edge.server, edge.overrun),
+                (&mut requests.messaging_nanoseconds, edge.messaging, 0),
             ] {
                 // Rounded like the encoded times: start and end each, not their difference.
                 let ago = |before| values.ago(edge.trace, before);
-                durations.extend(length.map(|(from, to)| ago(from).saturating_sub(ago(to))));
+                let length = length.map(|(from, to)| ago(from).saturating_sub(ago(to)));
+                durations.extend(length.map(|length| length + overrun));
             }
+        }
+        for (key, calls) in &graph.services {
+            let sum = self.services.entry(key.clone()).or_default();
+            sum.spans += calls.spans;
+            sum.failed += calls.failed;
         }
         for span in &graph.unpaired {
             *self.unpaired.entry(span.clone()).or_default() += 1;
@@ -149,6 +181,7 @@ impl GroundTruth {
         }
         let edges = self.edges.iter();
         let unpaired = self.unpaired.iter();
+        let services = self.services.iter();
         serde_json::to_vec(&File {
             traces: self.traces,
             spans: self.spans,
@@ -160,6 +193,9 @@ impl GroundTruth {
                     span,
                     spans: *spans,
                 })
+                .collect(),
+            services: services
+                .map(|(key, calls)| Service { key, calls })
                 .collect(),
         })
     }

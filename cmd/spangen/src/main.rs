@@ -114,7 +114,7 @@ async fn run(args: &Args) -> anyhow::Result<Report> {
         seed: args.seed,
     };
     let scatter = args.scatter();
-    let queue = RequestQueue::new(&scatter, args.shuffle, args.repeat, args.seed);
+    let queue = RequestQueue::new(args.shuffle, args.repeat, args.seed);
     let truth = args.truth.is_some().then(GroundTruth::default);
     let workloads = workloads(args, &scatter)?;
     let run = Run::new(options, workloads, queue, truth, tenants, latency_log);
@@ -189,8 +189,8 @@ fn workloads(args: &Args, scatter: &Scatter) -> anyhow::Result<Workloads> {
         }
         (None, None) => Source::Topology(Topology::parse(WEB_SHOP)?),
     };
-    let wait = args.truth.is_some().then_some(args.wait);
-    if let (Some(_), Source::Topology(topology)) = (wait, &source)
+    let rules = args.rules();
+    if let (Some(_), Source::Topology(topology)) = (rules, &source)
         && let Some(queue) = topology.shared_queue()
     {
         anyhow::bail!(
@@ -206,18 +206,25 @@ fn workloads(args: &Args, scatter: &Scatter) -> anyhow::Result<Workloads> {
         sizes.spans_per_request = batch.max(1);
     }
     let workload =
-        |source| Workload::new(source, sizes, args.seed, args.churn, scatter.clone(), wait);
+        |source| Workload::new(source, sizes, args.seed, args.churn, scatter.clone(), rules);
     let (Some(every), Source::Topology(topology)) = (args.incidents, &source) else {
         return Ok(Workloads::new(workload(source)));
     };
-    let incidents = topology.incidents()?.into_iter();
-    let incidents: Vec<_> = incidents
-        .map(|(name, topology)| (name, workload(Source::Topology(topology))))
-        .collect();
+    let incidents = topology.incidents()?;
+    let names: Vec<_> = incidents.iter().map(|(name, _)| name.as_str()).collect();
     anyhow::ensure!(
-        !incidents.is_empty(),
+        !names.is_empty(),
         "--incidents: the topology has no incidents. See --print-topology for examples"
     );
+    let mut wanted = args.incident.iter();
+    if let Some(unknown) = wanted.find(|name| !names.contains(&name.as_str())) {
+        anyhow::bail!("--incident {unknown:?}: the topology has only {names:?}");
+    }
+    let incidents = incidents
+        .into_iter()
+        .filter(|(name, _)| args.incident.is_empty() || args.incident.contains(name))
+        .map(|(name, topology)| (name, workload(Source::Topology(topology))))
+        .collect();
     Ok(Workloads::new(workload(source)).with_incidents(incidents, every))
 }
 

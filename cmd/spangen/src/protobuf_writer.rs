@@ -32,6 +32,8 @@ pub(crate) enum Content {
         /// The time in nanoseconds before the end of the trace.
         before: u64,
     },
+    /// A time as a fixed 64-bit number: this many nanoseconds after the end of the traces.
+    Later(u64),
     /// The digits with the generation of this label set.
     Generation(u32),
 }
@@ -41,7 +43,7 @@ impl Content {
     pub(crate) fn length(self) -> usize {
         match self {
             Self::TraceId(_) => 16,
-            Self::SpanId(_) | Self::Time { .. } => 8,
+            Self::SpanId(_) | Self::Time { .. } | Self::Later(_) => 8,
             Self::Generation(_) => crate::trace::GENERATION_DIGITS,
         }
     }

@@ -201,6 +201,8 @@ impl ReferenceProfile {
             failure: failed.then_some("upstream request timeout"),
             start: time.start,
             end: time.end,
+            overrun: None,
+            callee: None,
             attributes: attributes(kind, ordinal, peer, failed),
         }
     }

@@ -1,7 +1,7 @@
 //! A queue of generated requests. To test servers, it can split traces over several requests, delay
 //! spans, shuffle requests and send them twice.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,8 +34,8 @@ pub(crate) struct Late {
 pub(crate) struct Part {
     /// The spans of the request.
     pub(crate) template: Arc<Template>,
-    /// The index in [`Scatter::late`]; `None` if the request is on time.
-    pub(crate) late: Option<usize>,
+    /// The delay after the rest of the batch; zero if the request is on time.
+    pub(crate) delay: Duration,
 }
 
 /// A request in the queue.
@@ -60,8 +60,8 @@ pub(crate) struct RequestQueue {
     window: usize,
     repeat_percent: f64,
     on_time: VecDeque<Outgoing>,
-    /// For each entry of [`Scatter::late`], its delay and its requests in the order of their times.
-    late: Vec<(Duration, VecDeque<Outgoing>)>,
+    /// For each delay, its requests in the order of their times.
+    late: BTreeMap<Duration, VecDeque<Outgoing>>,
 }
 
 impl Default for Scatter {
@@ -99,7 +99,7 @@ impl Scatter {
     }
 
     /// Returns the index in [`Scatter::late`] of a request; `None` if it is on time.
-    pub(crate) fn late(&self, request: usize) -> Option<usize> {
+    fn late(&self, request: usize) -> Option<usize> {
         request.checked_sub(self.split.max(1))
     }
 
@@ -112,14 +112,13 @@ impl Scatter {
 
 impl RequestQueue {
     /// Creates an empty queue that shuffles requests in groups of `window`.
-    pub(crate) fn new(scatter: &Scatter, window: usize, repeat_percent: f64, seed: u64) -> Self {
-        let late = scatter.late.iter().map(|late| (late.by, VecDeque::new()));
+    pub(crate) fn new(window: usize, repeat_percent: f64, seed: u64) -> Self {
         Self {
             random: StdRng::seed_from_u64(mix(seed)),
             window,
             repeat_percent,
             on_time: VecDeque::new(),
-            late: late.collect(),
+            late: BTreeMap::new(),
         }
     }
 
@@ -157,12 +156,11 @@ impl RequestQueue {
                 not_before: Duration::ZERO,
                 repeat,
             };
-            match part.late.and_then(|late| self.late.get_mut(late)) {
-                Some((by, queue)) => {
-                    outgoing.not_before = now + *by;
-                    queue.push_back(outgoing);
-                }
-                None => self.on_time.push_back(outgoing),
+            if part.delay.is_zero() {
+                self.on_time.push_back(outgoing);
+            } else {
+                outgoing.not_before = now + part.delay;
+                self.late.entry(part.delay).or_default().push_back(outgoing);
             }
         }
         repeated
@@ -192,7 +190,7 @@ impl RequestQueue {
 
     /// Returns the queue whose first request is due next.
     fn next_late(&mut self) -> Option<&mut VecDeque<Outgoing>> {
-        let queues = self.late.iter_mut().map(|(_, queue)| queue);
+        let queues = self.late.values_mut();
         let waiting = queues.filter(|queue| !queue.is_empty());
         waiting.min_by_key(|queue| queue.front().map(|next| next.not_before))
     }

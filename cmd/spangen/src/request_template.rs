@@ -2,6 +2,7 @@
 //! the changing part of span names are written for each request.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::BufMut;
 use telemetry::Expected as _;
@@ -146,6 +147,7 @@ impl TemplateValues {
             Content::Time { trace, before } => {
                 out.put_u64_le(self.now.saturating_sub(self.ago(trace, before)));
             }
+            Content::Later(after) => out.put_u64_le(self.now.saturating_add(after)),
             Content::Generation(label_set) => {
                 let mut digits = [b'0'; crate::trace::GENERATION_DIGITS];
                 let mut number = self.churn.generation(label_set);
@@ -206,7 +208,8 @@ fn encode_span(span: &Span, trace: u32, index: u32, first: u32, trace_end: u64) 
     }
     message.varint(6, span.kind as u64);
     message.placeholder_fixed64(7, time(span.start));
-    message.placeholder_fixed64(8, time(span.end));
+    let later = |overrun: Duration| Content::Later(overrun.as_nanos() as u64);
+    message.placeholder_fixed64(8, span.overrun.map_or(time(span.end), later));
     encode_attributes(&mut message, 9, &span.attributes);
     if let Some(text) = span.failure {
         let mut status = Message::default();

@@ -280,7 +280,8 @@ impl Plan {
         {
             return false;
         }
-        let workload = self.workloads.at(due.max(elapsed));
+        let start = due.max(elapsed);
+        let workload = self.workloads.at(start);
         let Some(mut batch) = workload.batch(self.batches) else {
             return false;
         };
@@ -290,18 +291,20 @@ impl Plan {
             }
             self.remaining = Some(remaining - batch.spans);
         }
+        let age = workload.delay();
         let values = TemplateValues {
             seed: mix(options.seed ^ self.batches << 20),
-            // The requests of a split trace need the same times. A single request gets its time
-            // when it is sent.
-            now: if batch.parts.len() > 1 {
-                clock.unix_nanos()
+            // The requests of a split trace need the same times. A single request of current spans
+            // gets its time when it is sent.
+            now: if batch.parts.len() > 1 || !age.is_zero() {
+                let when_due = clock.unix_nanos() + (start - elapsed).as_nanos() as u64;
+                when_due.saturating_sub(age.as_nanos() as u64)
             } else {
                 0
             },
-            churn: workload.churn(due.max(elapsed)),
+            churn: workload.churn(start),
         };
-        let repeated = self.queue.add(self.batches, &batch.parts, values, elapsed);
+        let repeated = self.queue.add(self.batches, &batch.parts, values, start);
         if let Some(truth) = &mut self.truth {
             truth.add(&batch.graph, &values, repeated);
         }

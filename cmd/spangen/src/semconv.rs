@@ -1,8 +1,11 @@
 //! Attributes of generated spans, named by OpenTelemetry's semantic conventions
 //! (<https://opentelemetry.io/docs/specs/semconv/>, 1.3x; the stable names for HTTP, databases and
 //! messaging).
+//!
+//! Client spans describe their target as the usual library of the caller's language does. Python's
+//! `requests` and `grpcio`, and Go's `otelgrpc`, send less than the conventions ask for.
 
-use crate::trace::{Attributes, Resource};
+use crate::trace::{Attributes, Resource, Value};
 
 /// Names of instrumentation libraries.
 pub(crate) mod scope {
@@ -33,6 +36,54 @@ pub(crate) struct Instance<'a> {
     pub(crate) number: usize,
     /// The number of the Kubernetes node that it runs on.
     pub(crate) node: usize,
+}
+
+/// The result of a call, as the caller sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The server responded with success.
+    Ok,
+    /// The server responded with an error.
+    Error,
+    /// The connection was refused.
+    Refused,
+    /// The caller gave up waiting.
+    TimedOut,
+}
+
+impl Outcome {
+    /// Returns the outcome of a call that got a response.
+    pub(crate) fn of_response(failed: bool) -> Self {
+        if failed { Self::Error } else { Self::Ok }
+    }
+
+    /// Returns the message of the client span's status if the call failed.
+    pub(crate) fn failure(self) -> Option<&'static str> {
+        match self {
+            Self::Ok => None,
+            Self::Error => Some("the server failed"),
+            Self::Refused => Some("connection refused"),
+            Self::TimedOut => Some("timeout"),
+        }
+    }
+
+    /// Returns `error.type` for a call without a response.
+    fn error_type(self) -> Option<(&'static str, Value)> {
+        match self {
+            Self::Ok | Self::Error => None,
+            Self::Refused => Some(("error.type", "connection_refused".into())),
+            Self::TimedOut => Some(("error.type", "timeout".into())),
+        }
+    }
+}
+
+/// The target of an HTTP request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Host<'a> {
+    /// A service, by its name.
+    Service(&'a str),
+    /// An external API, with HTTPS on its default port.
+    External(&'a str),
 }
 
 /// Returns the resource of an instance, with 12 attributes.
@@ -97,23 +148,52 @@ pub(crate) fn http_server(
     attributes
 }
 
-/// Returns the attributes of the client span of an HTTP request.
-pub(crate) fn http_client(
-    method: &'static str,
-    route: &str,
-    server: &str,
-    failed: bool,
-) -> Attributes {
-    let path = route.replace(['{', '}'], "");
-    let mut attributes = vec![
-        ("http.request.method", method.into()),
-        ("url.full", format!("http://{server}:8080{path}").into()),
+/// Returns the attributes of the server span of a request for an unknown URL, which has no route.
+pub(crate) fn http_not_found(path: &str, server: &str) -> Attributes {
+    vec![
+        ("http.request.method", "GET".into()),
+        ("url.path", path.to_owned().into()),
+        ("url.scheme", "http".into()),
         ("server.address", server.to_owned().into()),
         ("server.port", 8080_i64.into()),
-        ("network.protocol.version", "1.1".into()),
-        ("peer.service", server.to_owned().into()),
+        ("http.response.status_code", 404_i64.into()),
+    ]
+}
+
+/// Returns the attributes of the client span of an HTTP request, for a caller in this language.
+pub(crate) fn http_client(
+    language: &str,
+    method: &'static str,
+    route: &str,
+    host: Host<'_>,
+    outcome: Outcome,
+) -> Attributes {
+    let path = route.replace(['{', '}'], "");
+    let (url, address, port) = match host {
+        Host::Service(name) => (format!("http://{name}:8080{path}"), name, 8080_i64),
+        Host::External(name) => (format!("https://{name}{path}"), name, 443),
+    };
+    if language == "python" {
+        let mut attributes = vec![("http.method", method.into()), ("http.url", url.into())];
+        match outcome {
+            Outcome::Ok => attributes.push(("http.status_code", 200_i64.into())),
+            Outcome::Error => attributes.push(("http.status_code", 500_i64.into())),
+            Outcome::Refused | Outcome::TimedOut => {}
+        }
+        return attributes;
+    }
+    let mut attributes = vec![
+        ("http.request.method", method.into()),
+        ("url.full", url.into()),
+        ("server.address", address.to_owned().into()),
+        ("server.port", port.into()),
     ];
-    push_http_status(&mut attributes, failed);
+    if let Some(error) = outcome.error_type() {
+        attributes.push(error);
+    } else {
+        attributes.push(("network.protocol.version", "1.1".into()));
+        push_http_status(&mut attributes, outcome == Outcome::Error);
+    }
     attributes
 }
 
@@ -125,21 +205,64 @@ fn push_http_status(attributes: &mut Attributes, failed: bool) {
     }
 }
 
-/// Returns the attributes of a gRPC call, which are the same for client and server.
-pub(crate) fn rpc(service: &str, method: &str, server: &str, failed: bool) -> Attributes {
-    let code = if failed { 14 } else { 0 };
+/// Returns the attributes of the server span of a gRPC call.
+pub(crate) fn rpc_server(service: &str, method: &str, server: &str, failed: bool) -> Attributes {
+    rpc(service, method, Some(server), Outcome::of_response(failed))
+}
+
+/// Returns the attributes of the client span of a gRPC call, for a caller in this language. `instance`
+/// is the number of the server's instance, from which its IP address is made.
+pub(crate) fn rpc_client(
+    language: &str,
+    (service, method): (&str, &str),
+    (server, instance): (&str, usize),
+    outcome: Outcome,
+) -> Attributes {
+    match language {
+        "python" => rpc(service, method, None, outcome),
+        "go" => {
+            let mut attributes = vec![
+                ("rpc.system.name", "grpc".into()),
+                ("rpc.method", format!("{service}/{method}").into()),
+                ("rpc.response.status_code", rpc_status(outcome).1.into()),
+            ];
+            // The library takes the address from the connection.
+            if outcome != Outcome::Refused {
+                let address = format!("10.1.{}.{}", instance / 250, instance % 250 + 1);
+                attributes.push(("server.address", address.into()));
+                attributes.push(("server.port", 9000_i64.into()));
+            }
+            attributes
+        }
+        _ => rpc(service, method, Some(server), outcome),
+    }
+}
+
+fn rpc(service: &str, method: &str, server: Option<&str>, outcome: Outcome) -> Attributes {
+    let (code, name) = rpc_status(outcome);
     let mut attributes = vec![
         ("rpc.system", "grpc".into()),
         ("rpc.service", service.to_owned().into()),
         ("rpc.method", method.to_owned().into()),
         ("rpc.grpc.status_code", code.into()),
-        ("server.address", server.to_owned().into()),
-        ("server.port", 9000_i64.into()),
     ];
-    if failed {
-        attributes.push(("error.type", "UNAVAILABLE".into()));
+    if let Some(server) = server {
+        attributes.push(("server.address", server.to_owned().into()));
+        attributes.push(("server.port", 9000_i64.into()));
+    }
+    if outcome != Outcome::Ok {
+        attributes.push(("error.type", name.into()));
     }
     attributes
+}
+
+/// Returns the number and the name of a gRPC status.
+fn rpc_status(outcome: Outcome) -> (i64, &'static str) {
+    match outcome {
+        Outcome::Ok => (0, "OK"),
+        Outcome::Error | Outcome::Refused => (14, "UNAVAILABLE"),
+        Outcome::TimedOut => (4, "DEADLINE_EXCEEDED"),
+    }
 }
 
 /// Returns the attributes of a database query.
@@ -152,7 +275,7 @@ pub(crate) fn database(
     namespace: &str,
     server: &str,
     query: &str,
-    failed: bool,
+    outcome: Outcome,
 ) -> Attributes {
     let mut words = query.split_whitespace();
     let operation = words.next().unwrap_or_default().to_owned();
@@ -174,9 +297,10 @@ pub(crate) fn database(
         ("db.system", system.to_owned().into()),
         ("db.name", namespace.to_owned().into()),
     ];
-    if failed {
+    if outcome == Outcome::Error {
         attributes.push(("error.type", "query_canceled".into()));
     }
+    attributes.extend(outcome.error_type());
     attributes
 }
 

@@ -27,17 +27,32 @@ pub(crate) const WEB_SHOP: &str = include_str!("topology/web-shop.yaml");
 pub(crate) struct Topology {
     services: Vec<Service>,
     databases: Vec<Database>,
+    apis: Vec<Api>,
     queues: Vec<Queue>,
     operations: Vec<Operation>,
     /// The operations that are called from outside, each with the sum of all weights up to it.
     entries: Vec<(f64, usize)>,
     resources: Vec<Resource>,
     incidents: Vec<incident::Incident>,
+    /// Whether HTTP client spans name the service that they call in `peer.service`.
+    peer_service: bool,
+    scanner: Option<Scanner>,
+    /// The age of all spans when they are sent.
+    delay: Duration,
+}
+
+/// A client outside that asks for unknown URLs.
+#[derive(Clone, Copy, Debug)]
+struct Scanner {
+    service: usize,
+    /// Its percentage of the requests from outside.
+    percent: f64,
 }
 
 #[derive(Clone, Debug)]
 struct Service {
     name: String,
+    language: String,
     /// The indices of its resources.
     instances: std::ops::Range<usize>,
 }
@@ -47,6 +62,14 @@ struct Database {
     name: String,
     system: String,
     database: String,
+    work: Work,
+}
+
+/// An external API: an HTTPS server without spans.
+#[derive(Clone, Debug)]
+struct Api {
+    /// The host.
+    name: String,
     work: Work,
 }
 
@@ -73,6 +96,19 @@ struct Work {
     median: Duration,
     spread: f64,
     errors: f64,
+    outage: Option<Outage>,
+}
+
+/// A fault in which callers get no response.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Outage {
+    /// Connections are refused.
+    Down,
+    /// Callers give up after `timeout`, and the server goes on for `overrun`.
+    Hang {
+        timeout: Duration,
+        overrun: Duration,
+    },
 }
 
 #[derive(Clone, Debug)]
@@ -84,7 +120,15 @@ struct Call {
 #[derive(Clone, Debug)]
 enum Callee {
     Operation(usize),
-    Query { database: usize, query: String },
+    Query {
+        database: usize,
+        query: String,
+    },
+    Request {
+        api: usize,
+        method: &'static str,
+        route: String,
+    },
     Queue(usize),
 }
 
@@ -97,6 +141,11 @@ impl Topology {
     /// Returns all instances of all services.
     pub(crate) fn resources(&self) -> &[Resource] {
         &self.resources
+    }
+
+    /// Returns the age of all spans when they are sent.
+    pub(crate) fn delay(&self) -> Duration {
+        self.delay
     }
 
     /// Returns the name of a queue with several consumers, if there is one.
@@ -114,6 +163,11 @@ impl Topology {
 
     /// Generates a trace: one request from outside with all the calls that it causes.
     pub(crate) fn trace(&self, random: &mut StdRng) -> Trace {
+        if let Some(scanner) = self.scanner
+            && random.random::<f64>() * 100.0 < scanner.percent
+        {
+            return trace_generator::scan(self, scanner.service, random);
+        }
         let total = self.entries.last().expected().map_or(0.0, |(sum, _)| *sum);
         let pick = random.random::<f64>() * total;
         let entry = self.entries.iter().find(|(sum, _)| pick < *sum);

@@ -1,6 +1,9 @@
 //! The data model of generated traces, before they are encoded.
 
 use std::borrow::Cow;
+use std::time::Duration;
+
+use serde::Serialize;
 
 /// The value of an attribute.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,7 +36,8 @@ impl From<i64> for Value {
 pub(crate) type Attributes = Vec<(&'static str, Value)>;
 
 /// Span kinds, with their numbers in OTLP.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[serde(rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the terms of OpenTelemetry")]
 pub(crate) enum Kind {
     Internal = 1,
@@ -72,6 +76,12 @@ pub(crate) struct Span {
     pub(crate) start: u64,
     /// The end of the span, in nanoseconds after the start of the trace.
     pub(crate) end: u64,
+    /// For a span that hangs: the time by which it outlasts its trace. It replaces `end`, and the span is
+    /// sent that much later.
+    pub(crate) overrun: Option<Duration>,
+    /// For the client span of a call to a service: the index of a resource of that service. It is not
+    /// sent; the ground truth needs it if the call has no server span.
+    pub(crate) callee: Option<usize>,
     /// The attributes of the span.
     pub(crate) attributes: Attributes,
 }

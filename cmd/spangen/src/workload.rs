@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use telemetry::Expected as _;
 
-use crate::ground_truth::TraceEdges;
+use crate::ground_truth::{Rules, TraceEdges};
 use crate::reference_profile::ReferenceProfile;
 use crate::request_queue::{Part, Scatter};
 use crate::request_template::{Churn, Template, mix};
@@ -30,8 +31,8 @@ pub(crate) struct Workload {
     scatter: Scatter,
     /// Separate from `random`, so that the same seed generates the same traces with any [`Scatter`].
     scatter_random: StdRng,
-    /// How far apart the two spans of an edge may arrive; `None` if edges are not needed.
-    wait: Option<Duration>,
+    /// The rules by which spans make edges; `None` if edges are not needed.
+    rules: Option<Rules>,
     batches: Vec<Arc<Batch>>,
     churn_percent: f64,
 }
@@ -73,21 +74,21 @@ impl Sizes {
 }
 
 impl Workload {
-    /// Generates the pool of templates. With `wait`, also computes the edges of each batch.
+    /// Generates the pool of templates. With `rules`, also computes the edges of each batch.
     pub(crate) fn new(
         source: Source,
         sizes: Sizes,
         seed: u64,
         churn_percent: f64,
         scatter: Scatter,
-        wait: Option<Duration>,
+        rules: Option<Rules>,
     ) -> Self {
         let mut workload = Self {
             source,
             random: StdRng::seed_from_u64(seed),
             scatter,
             scatter_random: StdRng::seed_from_u64(mix(seed)),
-            wait,
+            rules,
             batches: Vec::new(),
             churn_percent,
         };
@@ -139,6 +140,14 @@ impl Workload {
         }
     }
 
+    /// Returns the age of all spans when they are sent.
+    pub(crate) fn delay(&self) -> Duration {
+        match &self.source {
+            Source::Topology(topology) => topology.delay(),
+            Source::Reference(_) => Duration::ZERO,
+        }
+    }
+
     fn add(&mut self, traces: &[Trace]) -> u64 {
         let batch = self.encode(traces);
         let spans = batch.spans;
@@ -147,44 +156,50 @@ impl Workload {
     }
 
     fn encode(&mut self, traces: &[Trace]) -> Batch {
-        let spans = traces.iter().map(Vec::len).sum();
+        let mut delays: Vec<_> = (0..self.scatter.requests())
+            .map(|request| self.scatter.delay(request))
+            .collect();
         // The number of the request that each span is in.
-        let request_of: Vec<usize> = if self.scatter.is_whole() {
-            vec![0; spans]
-        } else {
-            let choose = |_| self.scatter.choose(&mut self.scatter_random);
-            (0..spans).map(choose).collect()
-        };
+        let mut request_of = Vec::new();
+        for span in traces.iter().flatten() {
+            request_of.push(match span.overrun {
+                Some(overrun) => {
+                    let known = delays.iter().position(|delay| *delay == overrun);
+                    known.unwrap_or_else(|| {
+                        delays.push(overrun);
+                        delays.len() - 1
+                    })
+                }
+                None if self.scatter.is_whole() => 0,
+                None => self.scatter.choose(&mut self.scatter_random),
+            });
+        }
         let resources = match &self.source {
             Source::Topology(topology) => topology.resources(),
             Source::Reference(profile) => profile.resources(),
         };
-        let parts = (0..self.scatter.requests()).filter_map(|request| {
+        let parts = delays.iter().enumerate().filter_map(|(request, delay)| {
             let is_in = |span: u32| request_of.get(span as usize) == Some(&request);
             let template = Template::encode(traces, resources, is_in);
             (template.spans() > 0).then(|| Part {
                 template: Arc::new(template),
-                late: self.scatter.late(request),
+                delay: *delay,
             })
         });
         let parts = parts.collect();
         let mut graph = TraceEdges::default();
-        if let Some(wait) = self.wait {
-            let delays = request_of
-                .iter()
-                .map(|request| self.scatter.delay(*request));
-            let delays: Vec<_> = delays.collect();
-            let mut delays = delays.as_slice();
+        if let Some(rules) = self.rules {
+            let delay = |request: &usize| delays.get(*request).copied().expected();
+            let mut delays = request_of.iter().filter_map(delay);
             for trace in traces {
-                let (of_trace, rest) = delays.split_at(trace.len().min(delays.len()));
-                graph.add(trace, resources, of_trace, wait);
-                delays = rest;
+                let of_trace: Vec<_> = delays.by_ref().take(trace.len()).collect();
+                graph.add(trace, resources, &of_trace, rules);
             }
         }
         Batch {
             parts,
             graph,
-            spans: spans as u64,
+            spans: request_of.len() as u64,
         }
     }
 

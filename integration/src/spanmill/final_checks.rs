@@ -5,8 +5,26 @@ use std::collections::BTreeMap;
 use anyhow::ensure;
 
 use super::Spanmill;
+use crate::ledger::Ledger;
+use crate::polling::eventually;
 
 impl Spanmill {
+    /// Waits until no span waits for the other side of its call, and returns the ledger.
+    ///
+    /// # Errors
+    ///
+    /// If spans keep waiting, or the ledger does not add up.
+    pub async fn settled(&self) -> anyhow::Result<Ledger> {
+        eventually("every span to be counted or given up", || async {
+            let metrics = self.metrics().await?;
+            let name = "spanmill_generator_processor_service_graphs_waiting_spans";
+            let waiting = metrics.sum(name, &[]);
+            ensure!(waiting == 0.0, "{waiting} spans wait");
+            Ledger::check(&metrics)
+        })
+        .await
+    }
+
     /// Ends a test. Checks that span metrics counted exactly `calls` spans for each tenant, that the
     /// scraped series have the same numbers, that every span is accounted for, and that the process
     /// stops cleanly.

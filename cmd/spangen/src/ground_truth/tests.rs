@@ -11,7 +11,14 @@ use crate::topology::{Topology, WEB_SHOP};
 use crate::trace::{Attributes, Kind, Resource, Span, Trace};
 use crate::workload::{Sizes, Source, Workload};
 
-const WAIT: Duration = Duration::from_secs(10);
+const ACCURATE: Rules = Rules {
+    wait: Duration::from_secs(10),
+    like_tempo: false,
+};
+const TEMPO: Rules = Rules {
+    like_tempo: true,
+    ..ACCURATE
+};
 const SECOND: Duration = Duration::from_secs(1);
 
 fn resources() -> Vec<Resource> {
@@ -32,6 +39,8 @@ fn span(resource: usize, parent: Option<usize>, kind: Kind, start: u64, end: u64
         failure: None,
         start,
         end,
+        overrun: None,
+        callee: None,
         attributes: Attributes::new(),
     }
 }
@@ -68,10 +77,10 @@ fn trace() -> Trace {
     ]
 }
 
-/// The edges without their durations, and what is unpaired.
+/// The edges by Tempo's rules without their durations, and what is unpaired.
 fn truth_of(trace: &Trace, delays: &[Duration]) -> (Value, Value, Value) {
     let mut graph = TraceEdges::default();
-    graph.add(trace, &resources(), delays, WAIT);
+    graph.add(trace, &resources(), delays, TEMPO);
     let mut truth = GroundTruth::default();
     truth.add(&graph, &values(1), 3);
     let mut json: Value = serde_json::from_slice(&truth.json().unwrap()).unwrap();
@@ -203,7 +212,7 @@ fn truth_is_what_the_bytes_of_all_requests_say() {
         spans_per_request: 200,
         pool: 2_000,
     };
-    let workload = Workload::new(source, sizes, 5, 0.0, scatter, Some(WAIT));
+    let workload = Workload::new(source, sizes, 5, 0.0, scatter, Some(ACCURATE));
     let (mut truth, mut requests) = (GroundTruth::default(), Vec::new());
     for number in 0..25 {
         let batch = workload.batch(number).unwrap();
@@ -243,4 +252,96 @@ fn truth_is_what_the_bytes_of_all_requests_say() {
         durations.sort_unstable();
     }
     assert_eq!(expected_wire, wire);
+}
+
+/// Returns the workload of the web shop during an incident, with about 2,000 spans in one batch.
+fn during(incident: &str) -> Workload {
+    let incidents = Topology::parse(WEB_SHOP).unwrap().incidents().unwrap();
+    let mut incidents: HashMap<_, _> = incidents.into_iter().collect();
+    let source = Source::Topology(incidents.remove(incident).unwrap());
+    let sizes = Sizes {
+        spans_per_request: 2_000,
+        pool: 1,
+    };
+    Workload::new(source, sizes, 5, 0.0, Scatter::default(), Some(ACCURATE))
+}
+
+fn truth_and_requests(workload: &Workload) -> (GroundTruth, Vec<otlp::Request>) {
+    let (batch, mut truth) = (workload.batch(0).unwrap(), GroundTruth::default());
+    truth.add(&batch.graph, &values(1), 0);
+    let parts = batch.parts.iter();
+    let requests = parts.map(|part| decoded(&part.template, 1, Churn::default()));
+    (truth, requests.collect())
+}
+
+fn edge<'a>(truth: &'a GroundTruth, ends: (&str, &str), connection_type: &str) -> &'a Requests {
+    let mut edges = truth.edges.iter();
+    let edge = edges.find(|(key, _)| {
+        (key.client.as_str(), key.server.as_str()) == ends && key.connection_type == connection_type
+    });
+    edge.unwrap().1
+}
+
+#[test]
+fn calls_to_a_service_that_is_down_fail_on_its_edges() {
+    let (truth, requests) = truth_and_requests(&during("catalog down"));
+    assert!(requests[0].spans().all(|(service, _)| service != "catalog"));
+    for client in ["frontend", "cart"] {
+        let spans = requests[0].spans();
+        let calls =
+            spans.filter(|(service, span)| service == client && span.name.contains("Catalog"));
+        let calls = calls.count() as u64;
+        let edge = edge(&truth, (client, "catalog"), "");
+        assert_eq!((edge.requests, edge.failed), (calls, calls), "{client}");
+        assert!(edge.server_nanoseconds.is_empty());
+    }
+}
+
+#[test]
+fn server_spans_that_hang_end_and_are_sent_later_and_add_no_call() {
+    let workload = during("payments hang");
+    let delays: Vec<_> = workload
+        .batch(0)
+        .unwrap()
+        .parts
+        .iter()
+        .map(|part| part.delay)
+        .collect();
+    assert_eq!(delays, [Duration::ZERO, SECOND * 30]);
+    let (truth, requests) = truth_and_requests(&workload);
+    assert!(
+        requests[0]
+            .spans()
+            .all(|(service, span)| service != "payments" && span.end <= NOW)
+    );
+    for (service, span) in requests[1].spans() {
+        assert_eq!(
+            (service.as_str(), span.end),
+            ("payments", NOW + 30_000_000_000)
+        );
+    }
+    let calls = requests[1].spans().count() as u64;
+    let edge = edge(&truth, ("checkout", "payments"), "");
+    assert_eq!((edge.requests, edge.failed), (calls, calls));
+    let hangs = |nanoseconds: &u64| (30_750_000_000..32_000_000_000).contains(nanoseconds);
+    assert_eq!(edge.server_nanoseconds.len() as u64, calls);
+    assert!(edge.server_nanoseconds.iter().all(hangs), "{edge:?}");
+    assert!(
+        edge.client_nanoseconds
+            .iter()
+            .all(|timeout| *timeout >= 750_000_000)
+    );
+}
+
+#[test]
+fn calls_to_an_external_api_lead_to_its_host() {
+    let (truth, requests) = truth_and_requests(&during("external API fails"));
+    let spans = requests[0].spans();
+    let calls = spans.filter(|(service, span)| service == "shipping" && span.name == "POST");
+    let edge = edge(&truth, ("shipping", "api.parcels.example"), "virtual_node");
+    assert_eq!(edge.requests, calls.count() as u64);
+    assert!(
+        (edge.requests / 3..edge.requests).contains(&edge.failed),
+        "{edge:?}"
+    );
 }

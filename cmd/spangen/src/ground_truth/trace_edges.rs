@@ -2,16 +2,22 @@
 //!
 //! - A client span and its child, a server span, make an edge. So do a producer and a consumer.
 //! - A client span that names a database is an edge by itself.
-//! - A span without its other side is an edge to a virtual node if it is a root or names its peer.
+//! - A server span without a parent is an edge from `user`.
+//! - A client span without a server span is an edge to what it really called: a service, a queue or an
+//!   external host. The generator of the traces knows this; a server has to infer it.
+//! - A late span still belongs to its call. Only a producer and a consumer then have separate edges,
+//!   to and from their queue.
 //!
-//! Source: the documentation of Tempo's service graphs,
+//! With Tempo's rules, a client span whose server span is missing or late makes an edge only if it names
+//! its peer. Source:
 //! <https://grafana.com/docs/tempo/latest/metrics-from-traces/service_graphs/>.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use telemetry::Expected as _;
 
-use super::{EdgeKey, Side, Spans, UnpairedSpan};
+use super::{Calls, EdgeKey, ServiceKey, Side, Spans, UnpairedSpan};
 use crate::trace::{Attributes, Kind, Resource, Span, Trace, Value};
 
 /// Attributes of a client span that name its other side.
@@ -23,8 +29,20 @@ const DATABASE: [&str; 3] = ["db.namespace", "db.name", "db.system"];
 /// Attributes that name a database. They take precedence over [`DATABASE`].
 const DATABASE_SERVER: [&str; 2] = ["peer.service", "server.address"];
 
+/// The attribute that names a queue.
+const QUEUE: &str = "messaging.destination.name";
+
 /// The connection type of messages.
 const MESSAGING: &str = "messaging_system";
+
+/// The settings of a server that decide which spans make edges.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rules {
+    /// How long a span waits for the other side of its call.
+    pub(crate) wait: Duration,
+    /// Whether the server follows Tempo's rules.
+    pub(crate) like_tempo: bool,
+}
 
 /// The edges of the traces of a batch, independent of when it is sent.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +51,7 @@ pub(crate) struct TraceEdges {
     pub(super) spans: Spans,
     pub(super) edges: Vec<Edge>,
     pub(super) unpaired: Vec<UnpairedSpan>,
+    pub(super) services: BTreeMap<ServiceKey, Calls>,
 }
 
 /// Start and end, both in nanoseconds before the end of the trace.
@@ -47,6 +66,8 @@ pub(super) struct Edge {
     pub(super) failed: bool,
     pub(super) client: Option<Interval>,
     pub(super) server: Option<Interval>,
+    /// The nanoseconds by which the server span outlasts the trace.
+    pub(super) overrun: u64,
     pub(super) messaging: Option<Interval>,
 }
 
@@ -56,17 +77,26 @@ struct EdgeBuilder<'a> {
     number: u32,
     end: u64,
     resources: &'a [Resource],
+    rules: Rules,
+}
+
+impl Rules {
+    /// Returns whether a client span makes one edge with a server span that is sent `gap` before or
+    /// after it.
+    fn pairs(self, client: &Span, gap: Duration) -> bool {
+        // A producer and a consumer that are further apart meet at their queue.
+        gap < self.wait || !(self.like_tempo || is_message(client))
+    }
 }
 
 impl TraceEdges {
-    /// Adds the edges of a trace. `delays` has the delay of each span. Two spans that arrive `wait` or
-    /// more apart make no edge.
+    /// Adds the edges of a trace. `delays` has the delay of each span.
     pub(crate) fn add(
         &mut self,
         trace: &Trace,
         resources: &[Resource],
         delays: &[Duration],
-        wait: Duration,
+        rules: Rules,
     ) {
         let number = u32::try_from(self.traces).unwrap_or(u32::MAX);
         self.traces += 1;
@@ -78,8 +108,10 @@ impl TraceEdges {
             number,
             end: trace.iter().map(|span| span.end).max().unwrap_or(0),
             resources,
+            rules,
         };
         for (index, span) in trace.iter().enumerate() {
+            builder.count(span);
             if !is_client(span) {
                 continue;
             }
@@ -88,10 +120,10 @@ impl TraceEdges {
                 continue;
             }
             let mut others = trace.iter().enumerate();
-            let other = others.find(|(other, span)| {
+            let other = others.find(|(other, server)| {
                 let is_free = paired.get(*other).expected() == Some(&false);
-                let in_time = delay(*other).abs_diff(delay(index)) < wait;
-                is_server(span) && span.parent == Some(index) && is_free && in_time
+                let in_time = rules.pairs(span, delay(index).abs_diff(delay(*other)));
+                is_server(server) && server.parent == Some(index) && is_free && in_time
             });
             match other {
                 Some((other, server)) => {
@@ -113,6 +145,16 @@ impl TraceEdges {
 }
 
 impl EdgeBuilder<'_> {
+    fn count(&mut self, span: &Span) {
+        let key = ServiceKey {
+            service: self.service(span),
+            kind: span.kind,
+        };
+        let calls = self.graph.services.entry(key).or_default();
+        calls.spans += 1;
+        calls.failed += u64::from(span.failure.is_some());
+    }
+
     fn database_edge(&mut self, span: &Span, server: String) {
         let key = EdgeKey {
             client: self.service(span),
@@ -131,29 +173,53 @@ impl EdgeBuilder<'_> {
             absent: None,
         };
         self.edge(key, Some(client), Some(server));
+        // The second span of the edge.
+        self.graph.spans.in_edges += 1;
     }
 
     fn client_alone(&mut self, span: &Span) {
-        let Some(peer) = first_of(&span.attributes, &PEER) else {
+        let Some((server, connection_type)) = self.target(span) else {
             return self.unpaired(span, Side::Client);
         };
         let key = EdgeKey {
             client: self.service(span),
-            server: peer,
-            connection_type: "virtual_node",
-            absent: Some(Side::Server),
+            server,
+            connection_type,
+            // Calls to a service share the edge of its paired calls.
+            absent: (!connection_type.is_empty()).then_some(Side::Server),
         };
         self.edge(key, Some(span), None);
     }
 
-    fn server_alone(&mut self, span: &Span) {
-        if span.parent.is_some() {
-            return self.unpaired(span, Side::Server);
+    /// Returns the node and the connection type of a client span without a server span.
+    fn target(&self, span: &Span) -> Option<(String, &'static str)> {
+        let peer = first_of(&span.attributes, &PEER);
+        if self.rules.like_tempo {
+            return Some((peer?, "virtual_node"));
         }
+        if let Some(callee) = span.callee {
+            return Some((self.service_of(callee), ""));
+        }
+        if let Some(queue) = first_of(&span.attributes, &[QUEUE]) {
+            return Some((queue, MESSAGING));
+        }
+        Some((peer.or_else(|| host(span))?, "virtual_node"))
+    }
+
+    fn server_alone(&mut self, span: &Span) {
+        let queue = first_of(&span.attributes, &[QUEUE]).filter(|_| !self.rules.like_tempo);
+        let (client, connection_type) = match (queue, span.parent) {
+            (Some(queue), _) => (queue, MESSAGING),
+            (None, Some(_)) => return self.unpaired(span, Side::Server),
+            (None, None) => {
+                let peer = first_of(&span.attributes, &PEER);
+                (peer.unwrap_or_else(|| "user".to_owned()), "virtual_node")
+            }
+        };
         let key = EdgeKey {
-            client: first_of(&span.attributes, &PEER).unwrap_or_else(|| "user".to_owned()),
+            client,
             server: self.service(span),
-            connection_type: "virtual_node",
+            connection_type,
             absent: Some(Side::Client),
         };
         self.edge(key, None, Some(span));
@@ -162,17 +228,22 @@ impl EdgeBuilder<'_> {
     /// Adds a request, with the span that gives each side its duration and status.
     fn edge(&mut self, key: EdgeKey, client: Option<&Span>, server: Option<&Span>) {
         let before = |time| self.end.saturating_sub(time);
-        let interval = |span: &Span| (before(span.start), before(span.end));
+        let interval = |span: &Span| match span.overrun {
+            Some(_) => (before(span.start), 0),
+            None => (before(span.start), before(span.end)),
+        };
+        let overrun = server.and_then(|span| span.overrun).unwrap_or_default();
         let message = client
             .zip(server)
             .filter(|_| key.connection_type == MESSAGING);
-        self.graph.spans.in_edges += if key.absent.is_none() { 2 } else { 1 };
+        self.graph.spans.in_edges += 1;
         self.graph.edges.push(Edge {
             key,
             trace: self.number,
             failed: client.iter().chain(&server).any(|s| s.failure.is_some()),
             client: client.map(interval),
             server: server.map(interval),
+            overrun: overrun.as_nanos() as u64,
             messaging: message.map(|(sent, received)| (before(sent.end), before(received.start))),
         });
     }
@@ -192,13 +263,21 @@ impl EdgeBuilder<'_> {
     fn database(&self, span: &Span) -> Option<String> {
         let resource = self.resource(span).and_then(|r| first_of(r, &DATABASE));
         let name = resource.or_else(|| first_of(&span.attributes, &DATABASE))?;
-        Some(first_of(&span.attributes, &DATABASE_SERVER).unwrap_or(name))
+        if self.rules.like_tempo {
+            return Some(first_of(&span.attributes, &DATABASE_SERVER).unwrap_or(name));
+        }
+        let system = first_of(&span.attributes, &["db.system"])?;
+        let host = first_of(&span.attributes, &["server.address"])?;
+        Some(format!("{system}/{name}@{host}"))
     }
 
     fn service(&self, span: &Span) -> String {
-        let name = self
-            .resource(span)
-            .and_then(|r| first_of(r, &["service.name"]));
+        self.service_of(span.resource)
+    }
+
+    fn service_of(&self, resource: usize) -> String {
+        let resource = self.resources.get(resource).expected();
+        let name = resource.and_then(|resource| first_of(&resource.attributes, &["service.name"]));
         name.unwrap_or_default()
     }
 
@@ -221,6 +300,12 @@ fn is_message(span: &Span) -> bool {
 
 fn connection_type(is_message: bool) -> &'static str {
     if is_message { MESSAGING } else { "" }
+}
+
+/// Returns the host in the URL of a client span.
+fn host(span: &Span) -> Option<String> {
+    let url = first_of(&span.attributes, &["url.full", "http.url"])?;
+    Some(url.parse::<http::Uri>().ok()?.host()?.to_owned())
 }
 
 /// Returns the first non-empty value of these attributes.

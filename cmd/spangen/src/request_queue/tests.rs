@@ -56,7 +56,7 @@ fn late_requests_are_sent_when_they_are_due_or_at_the_end() {
     let scatter = scatter(1, &[(10.0, 5), (10.0, 1)]);
     let parts = parts(&scatter);
     assert_eq!(parts.len(), 3);
-    let mut queue = RequestQueue::new(&scatter, 1, 0.0, 1);
+    let mut queue = RequestQueue::new(1, 0.0, 1);
     for batch in 0..2 {
         let repeated = queue.add(batch, &parts, values(batch), SECOND * batch as u32);
         assert_eq!(repeated, 0);
@@ -76,7 +76,7 @@ fn late_requests_are_sent_when_they_are_due_or_at_the_end() {
 fn the_same_seed_shuffles_requests_into_the_same_order() {
     let parts = parts(&Scatter::default());
     let order = |window, seed| {
-        let mut queue = RequestQueue::new(&Scatter::default(), window, 0.0, seed);
+        let mut queue = RequestQueue::new(window, 0.0, seed);
         let mut batches = 0..;
         while !queue.is_full() {
             let batch = batches.next().unwrap();
@@ -100,7 +100,7 @@ fn the_same_seed_shuffles_requests_into_the_same_order() {
 fn the_same_requests_are_repeated_in_each_run() {
     let parts = parts(&scatter(4, &[]));
     let repeated = |percent: f64| {
-        let mut queue = RequestQueue::new(&Scatter::default(), 1, percent, 1);
+        let mut queue = RequestQueue::new(1, percent, 1);
         let mut spans = 0;
         for batch in 0..1_000 {
             spans += queue.add(batch, &parts, values(mix(batch)), SECOND);

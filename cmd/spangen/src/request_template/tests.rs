@@ -140,6 +140,8 @@ fn span(resource: usize, parent: Option<usize>, start: u64, end: u64) -> Span {
         failure: None,
         start,
         end,
+        overrun: None,
+        callee: None,
         attributes: vec![("http.request.method", "GET".into()), ("n", 0_i64.into())],
     }
 }

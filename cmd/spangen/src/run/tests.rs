@@ -11,6 +11,7 @@ use tonic::codegen::Service;
 
 use super::*;
 use crate::client::{EXPORT, Grpc};
+use crate::ground_truth::Rules;
 use crate::report::Spans;
 use crate::request_queue::{Late, Scatter};
 use crate::topology::{Topology, WEB_SHOP};
@@ -113,9 +114,12 @@ fn run_with(
         pool: 500,
     };
     let topology = Topology::parse(WEB_SHOP).unwrap();
-    let queue = RequestQueue::new(&scatter, 1, repeat, 1);
-    let wait = truth.is_some().then_some(Duration::from_secs(10));
-    let workload = Workload::new(Source::Topology(topology), sizes, 1, 0.0, scatter, wait);
+    let queue = RequestQueue::new(1, repeat, 1);
+    let rules = truth.is_some().then_some(Rules {
+        wait: Duration::from_secs(10),
+        like_tempo: false,
+    });
+    let workload = Workload::new(Source::Topology(topology), sizes, 1, 0.0, scatter, rules);
     let tenants = tenants.iter().map(|name| HeaderValue::from_static(name));
     Run::new(
         options,

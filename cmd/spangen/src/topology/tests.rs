@@ -144,8 +144,93 @@ fn an_incident_changes_its_place_alone() {
 }
 
 #[test]
+fn a_scanner_floods_the_entry_service_with_names_while_errors_go_on() {
+    let shop = Topology::parse(WEB_SHOP).unwrap();
+    let incidents: BTreeMap<_, _> = shop.incidents().unwrap().into_iter().collect();
+    let spans = measured(&incidents["errors during a scan"]);
+    let unknown = spans.keys().filter(|name| name.ends_with(".php")).count();
+    assert!((2_300..2_500).contains(&unknown), "{unknown} of 4,000");
+    assert!((33..57).contains(&spans["POST /charges"].1));
+}
+
+#[test]
+fn client_spans_name_their_target_as_the_libraries_of_their_language_do() {
+    const ADDRESS: &str = "server.address server.port";
+    let cases = [
+        ("java", "GET /b", "errors: 0", format!("url.full {ADDRESS}")),
+        (
+            "java",
+            "GET /b",
+            "down: true",
+            format!("url.full {ADDRESS}"),
+        ),
+        ("python", "GET /b", "down: true", "http.url".to_owned()),
+        (
+            "java",
+            "B/Get",
+            "down: true",
+            format!("rpc.service rpc.method {ADDRESS}"),
+        ),
+        (
+            "python",
+            "B/Get",
+            "errors: 0",
+            "rpc.service rpc.method".to_owned(),
+        ),
+        ("go", "B/Get", "errors: 0", format!("rpc.method {ADDRESS}")),
+        ("go", "B/Get", "down: true", "rpc.method".to_owned()),
+    ];
+    for (language, operation, fault, want) in cases {
+        let topology = Topology::parse(&format!(
+            "
+            services:
+              - name: a
+                language: {language}
+                operations: [{{http: GET /, weight: 1, calls: [{{to: b, operation: {operation}}}]}}]
+              - {{name: b, operations: [{{http: GET /b}}, {{grpc: B/Get}}]}}
+            incidents: [{{name: x, at: b, {fault}}}]
+            "
+        ));
+        let (_, topology) = topology.unwrap().incidents().unwrap().remove(0);
+        let trace = topology.trace(&mut StdRng::seed_from_u64(1));
+        let keys = trace[1].attributes.iter().map(|(key, _)| *key);
+        let parts = ["url", "server.", "service", "rpc.method"];
+        let keys = keys.filter(|key| parts.iter().any(|part| key.contains(part)));
+        let keys = keys.collect::<Vec<_>>().join(" ");
+        assert_eq!(keys, want, "{language}, {operation}, {fault}");
+    }
+}
+
+#[test]
+fn systems_without_spans_and_consumers_can_be_down() {
+    let cases = [
+        (
+            "at: catalog-db, down: true",
+            "SELECT products",
+            Some((0, 100)),
+        ),
+        (
+            "at: catalog-db, hang: 1s, timeout: 2s",
+            "SELECT products",
+            Some((2_000, 100)),
+        ),
+        ("at: shipping, down: true", "process order-events", None),
+    ];
+    for (fault, name, want) in cases {
+        let first = format!("\nincidents:\n  - {{name: x, {fault}}}\n");
+        let shop = Topology::parse(&WEB_SHOP.replace("\nincidents:\n", &first)).unwrap();
+        let spans = measured(&shop.incidents().unwrap()[0].1);
+        assert_eq!(spans.get(name).copied(), want, "{fault}");
+    }
+}
+
+#[test]
 fn mistakes_are_named_with_their_place() {
     let service = |operations: &str| format!("services: [{{name: a, operations: [{operations}]}}]");
+    let incident = |keys: &str| {
+        service("{http: GET /, weight: 1}, {work: w}")
+            + &format!("\nincidents: [{{name: x, {keys}}}]")
+    };
     let cases = [
         ("services: []".to_owned(), "no operation has a weight"),
         ("sevices: []".to_owned(), "sevices"),
@@ -171,6 +256,28 @@ fn mistakes_are_named_with_their_place() {
         (
             service("{http: GET /, weight: 1}") + "\nincidents: [{name: x, at: a, operation: b}]",
             "incident x: no service or database is named a with operation b",
+        ),
+        (incident(""), "incident x: at: must name"),
+        (incident("delay: 1s, errors: 5"), "at: must name"),
+        (incident("delay: 2days"), "at most 24h"),
+        (incident("scanner: 101"), "from 0 to 100"),
+        (
+            incident("at: a, down: true"),
+            "a GET / is called from outside",
+        ),
+        (
+            incident("at: a, operation: w, hang: 1s"),
+            "only http and grpc",
+        ),
+        (
+            incident("at: a, down: true, hang: 1s"),
+            "exclude each other",
+        ),
+        (incident("at: a, timeout: 1s"), "timeout needs hang"),
+        (
+            service("{http: GET /, weight: 1, calls: [{to: b, operation: c}]}")
+                + "\napis: [{name: b}]",
+            "the operation of b must be METHOD /route",
         ),
     ];
     for (yaml, want) in cases {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::{Deserialize, Deserializer};
 
 use super::incident::Incident;
-use super::{Call, Callee, Database, Operation, Protocol, Service, Topology, Work};
+use super::{Api, Call, Callee, Database, Operation, Protocol, Service, Topology, Work};
 use crate::semconv;
 use crate::trace::Resource;
 
@@ -21,9 +21,13 @@ type Names<'a> = HashMap<&'a str, usize>;
 struct TopologyFile {
     #[serde(default = "default_namespace")]
     namespace: String,
+    #[serde(default)]
+    peer_service: bool,
     services: Vec<ServiceEntry>,
     #[serde(default)]
     databases: Vec<DatabaseEntry>,
+    #[serde(default)]
+    apis: Vec<ApiEntry>,
     #[serde(default)]
     queues: Vec<Queue>,
     #[serde(default)]
@@ -77,6 +81,18 @@ struct DatabaseEntry {
     name: String,
     system: String,
     database: String,
+    #[serde(default = "default_latency", deserialize_with = "duration")]
+    latency: Duration,
+    #[serde(default = "default_spread")]
+    spread: f64,
+    #[serde(default)]
+    errors: f64,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ApiEntry {
+    name: String,
     #[serde(default = "default_latency", deserialize_with = "duration")]
     latency: Duration,
     #[serde(default = "default_spread")]
@@ -141,14 +157,19 @@ pub(super) fn read(text: &str) -> anyhow::Result<Topology> {
         services,
         resources,
         databases: file.databases.iter().map(DatabaseEntry::build).collect(),
+        apis: file.apis.iter().map(ApiEntry::build).collect(),
         queues: file.queues.clone(),
         operations: Vec::new(),
         entries: Vec::new(),
         incidents: file.incidents.clone(),
+        peer_service: file.peer_service,
+        scanner: None,
+        delay: Duration::ZERO,
     };
     let queues = names(file.queues.iter().map(|queue| queue.name.as_str()))?;
     let databases = names(file.databases.iter().map(|database| database.name.as_str()))?;
     let services = names(file.services.iter().map(|service| service.name.as_str()))?;
+    let apis = names(file.apis.iter().map(|api| api.name.as_str()))?;
     // A call can name a later operation, so calls are resolved afterwards.
     let mut unresolved = Vec::new();
     let mut weights = 0.0;
@@ -171,6 +192,7 @@ pub(super) fn read(text: &str) -> anyhow::Result<Topology> {
                     median: entry.latency,
                     spread: entry.spread,
                     errors: entry.errors,
+                    outage: None,
                 },
                 calls: Vec::new(),
             });
@@ -178,7 +200,7 @@ pub(super) fn read(text: &str) -> anyhow::Result<Topology> {
         }
     }
     for (caller, place, call) in unresolved {
-        let to = call.resolve(&place, &topology, &services, &databases, &queues)?;
+        let to = call.resolve(&place, &topology, &services, &databases, &apis, &queues)?;
         let probability = call.percent / 100.0;
         topology.operations[caller]
             .calls
@@ -206,6 +228,7 @@ fn build_resources(file: &TopologyFile) -> (Vec<Service>, Vec<Resource>) {
         }
         services.push(Service {
             name: service.name.clone(),
+            language: service.language.clone(),
             instances: first..resources.len(),
         });
     }
@@ -249,7 +272,7 @@ fn find_cycle(topology: &Topology, operation: usize, path: &mut Vec<usize>) -> a
         let callees = match &call.to {
             Callee::Operation(callee) => std::slice::from_ref(callee),
             Callee::Queue(queue) => &topology.queues[*queue].consumers,
-            Callee::Query { .. } => &[],
+            Callee::Query { .. } | Callee::Request { .. } => &[],
         };
         for callee in callees {
             find_cycle(topology, *callee, path)?;
@@ -269,9 +292,32 @@ impl DatabaseEntry {
                 median: self.latency,
                 spread: self.spread,
                 errors: self.errors,
+                outage: None,
             },
         }
     }
+}
+
+impl ApiEntry {
+    fn build(&self) -> Api {
+        Api {
+            name: self.name.clone(),
+            work: Work {
+                median: self.latency,
+                spread: self.spread,
+                errors: self.errors,
+                outage: None,
+            },
+        }
+    }
+}
+
+/// Splits `METHOD /route`.
+fn method_and_route(text: &str) -> Option<(&'static str, String)> {
+    let (method, route) = text.split_once(' ')?;
+    let method = METHODS.into_iter().find(|known| *known == method)?;
+    let route = route.trim();
+    route.starts_with('/').then(|| (method, route.to_owned()))
 }
 
 impl OperationEntry {
@@ -282,14 +328,10 @@ impl OperationEntry {
 
     fn protocol(&self, place: &str, queues: &Names<'_>) -> anyhow::Result<Protocol> {
         Ok(match (&self.http, &self.grpc, &self.consumes, &self.work) {
-            (Some(http), None, None, None) => {
-                let (method, route) = http.split_once(' ').unwrap_or((http, ""));
-                let route = route.trim().to_owned();
-                match METHODS.into_iter().find(|known| *known == method) {
-                    Some(method) if route.starts_with('/') => Protocol::Http { method, route },
-                    _ => bail!("{place}: http: must be METHOD /route, such as GET /cart"),
-                }
-            }
+            (Some(http), None, None, None) => match method_and_route(http) {
+                Some((method, route)) => Protocol::Http { method, route },
+                None => bail!("{place}: http: must be METHOD /route, such as GET /cart"),
+            },
             (None, Some(grpc), None, None) => match grpc.split_once('/') {
                 Some((service, method)) => Protocol::Grpc {
                     service: service.to_owned(),
@@ -314,6 +356,7 @@ impl CallEntry {
         topology: &Topology,
         services: &Names<'_>,
         databases: &Names<'_>,
+        apis: &Names<'_>,
         queues: &Names<'_>,
     ) -> anyhow::Result<Callee> {
         let to = self.to.as_str();
@@ -327,8 +370,14 @@ impl CallEntry {
             let query = wanted.clone();
             return Ok(Callee::Query { database, query });
         }
+        if let Some(&api) = apis.get(to) {
+            let Some((method, route)) = method_and_route(wanted) else {
+                bail!("{place}: the operation of {to} must be METHOD /route, such as GET /rates");
+            };
+            return Ok(Callee::Request { api, method, route });
+        }
         let Some(service) = services.get(to) else {
-            bail!("{place}: no service, database or queue is named {to}");
+            bail!("{place}: no service, database or queue is named {to}, and no external API");
         };
         let callee = topology.operations.iter().position(|operation| {
             operation.service == *service && operation.protocol.title() == *wanted

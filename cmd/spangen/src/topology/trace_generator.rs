@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::StdRng;
+use telemetry::Expected as _;
 
-use super::{Callee, Database, Operation, Protocol, Queue, Topology, log_normal};
-use crate::semconv::{self, scope};
+use super::{
+    Api, Callee, Database, Operation, Outage, Protocol, Queue, Topology, Work, log_normal,
+};
+use crate::semconv::{self, Host, Outcome, scope};
 use crate::trace::{Attributes, Kind, Span, Trace};
 
 /// The median round-trip time of the network.
@@ -14,6 +17,9 @@ const NETWORK: Duration = Duration::from_micros(600);
 
 /// The median duration of sending a message to a queue.
 const PUBLISH: Duration = Duration::from_millis(2);
+
+/// The median duration of a request for an unknown URL.
+const NOT_FOUND: Duration = Duration::from_millis(1);
 
 /// A trace under construction. Times are in nanoseconds since its start.
 struct TraceGenerator<'a> {
@@ -48,7 +54,33 @@ pub(super) fn generate(topology: &Topology, operation: usize, random: &mut StdRn
     generator.spans
 }
 
-impl TraceGenerator<'_> {
+/// Generates the trace of a request for an unknown URL. Without a route, libraries such as Flask's put
+/// the path into the span's name.
+pub(super) fn scan(topology: &Topology, service: usize, random: &mut StdRng) -> Trace {
+    let service = &topology.services[service];
+    let path = format!("/{:08x}.php", random.random::<u32>());
+    let start = Start {
+        resource: random.random_range(service.instances.clone()),
+        parent: None,
+        at: 0,
+    };
+    let end = log_normal(NOT_FOUND, 0.4, random);
+    let mut generator = TraceGenerator {
+        topology,
+        random,
+        spans: Trace::new(),
+    };
+    let span = generator.begin(start, Kind::Server, scope::HTTP, format!("GET {path}"));
+    generator.end(
+        span,
+        end,
+        None,
+        semconv::http_not_found(&path, &service.name),
+    );
+    generator.spans
+}
+
+impl<'a> TraceGenerator<'a> {
     /// Adds a span that has not ended yet, and returns its index.
     fn begin(&mut self, start: Start, kind: Kind, scope: &'static str, name: String) -> usize {
         self.spans.push(Span {
@@ -61,6 +93,8 @@ impl TraceGenerator<'_> {
             failure: None,
             start: start.at,
             end: start.at,
+            overrun: None,
+            callee: None,
             attributes: Attributes::new(),
         });
         self.spans.len() - 1
@@ -132,6 +166,9 @@ impl TraceGenerator<'_> {
             Callee::Query { database, query } => {
                 self.query(&topology.databases[*database], query, start)
             }
+            Callee::Request { api, method, route } => {
+                self.request(&topology.apis[*api], method, route, start)
+            }
             Callee::Queue(queue) => self.publish(&topology.queues[*queue], start),
         }
     }
@@ -148,19 +185,61 @@ impl TraceGenerator<'_> {
             protocol.scope(),
             protocol.client_name(),
         );
-        let served = self.run(operation, Some(client), start.at + half);
-        let attributes = self.client_attributes(operation, served.failed);
-        let failure = served.failed.then_some("the server failed");
-        self.end(client, served.at + half, failure, attributes)
+        let instances = &self.topology.services[operation.service].instances;
+        let server = Start {
+            resource: self.random.random_range(instances.clone()),
+            parent: Some(client),
+            at: start.at + half,
+        };
+        let (end, outcome) = match operation.work.outage {
+            None => {
+                let served = self.run_on(operation, server);
+                (served.at + half, Outcome::of_response(served.failed))
+            }
+            Some(Outage::Down) => (server.at + half, Outcome::Refused),
+            Some(Outage::Hang { timeout, overrun }) => {
+                // The server is stuck before its own calls, and never learns that its caller is gone.
+                let end = server.at + timeout.as_nanos() as u64;
+                let span = self.begin(server, Kind::Server, protocol.scope(), protocol.title());
+                self.end(span, end, None, self.attributes(operation, false));
+                self.spans[span].overrun = Some(overrun);
+                (end, Outcome::TimedOut)
+            }
+        };
+        self.spans[client].callee = Some(server.resource);
+        let attributes = self.client_attributes(operation, start, server, outcome);
+        self.end(client, end, outcome.failure(), attributes)
     }
 
     fn query(&mut self, to: &Database, query: &str, start: Start) -> CallResult {
         let span = self.begin(start, Kind::Client, scope::DATABASE, query.to_owned());
-        let failed = to.work.fails(self.random);
-        let end = start.at + to.work.sample(self.random);
-        let failure = failed.then_some("canceling statement due to statement timeout");
-        let attributes = semconv::database(&to.system, &to.database, &to.name, query, failed);
-        self.end(span, end, failure, attributes)
+        let (duration, outcome) = self.without_spans(&to.work);
+        let failure = match outcome {
+            Outcome::Error => Some("canceling statement due to statement timeout"),
+            _ => outcome.failure(),
+        };
+        let attributes = semconv::database(&to.system, &to.database, &to.name, query, outcome);
+        self.end(span, start.at + duration, failure, attributes)
+    }
+
+    fn request(&mut self, to: &Api, method: &'static str, route: &str, start: Start) -> CallResult {
+        let span = self.begin(start, Kind::Client, scope::HTTP, method.to_owned());
+        let (duration, outcome) = self.without_spans(&to.work);
+        let host = Host::External(&to.name);
+        let attributes = semconv::http_client(self.language(start), method, route, host, outcome);
+        self.end(span, start.at + duration, outcome.failure(), attributes)
+    }
+
+    /// Simulates a call to a system without spans. Returns its duration in nanoseconds and its outcome.
+    fn without_spans(&mut self, work: &Work) -> (u64, Outcome) {
+        match work.outage {
+            None => {
+                let outcome = Outcome::of_response(work.fails(self.random));
+                (work.sample(self.random), outcome)
+            }
+            Some(Outage::Down) => (log_normal(NETWORK, 0.4, self.random), Outcome::Refused),
+            Some(Outage::Hang { timeout, .. }) => (timeout.as_nanos() as u64, Outcome::TimedOut),
+        }
     }
 
     /// Simulates a message. Each consumer handles it after the producer's span has ended.
@@ -170,8 +249,11 @@ impl TraceGenerator<'_> {
         let producer = self.begin(start, Kind::Producer, scope::MESSAGING, name);
         let end = start.at + log_normal(PUBLISH, 0.4, self.random);
         for consumer in &queue.consumers {
-            let received = end + log_normal(queue.delay, 0.6, self.random);
-            self.run(&topology.operations[*consumer], Some(producer), received);
+            let consumer = &topology.operations[*consumer];
+            if consumer.work.outage != Some(Outage::Down) {
+                let received = end + log_normal(queue.delay, 0.6, self.random);
+                self.run(consumer, Some(producer), received);
+            }
         }
         let attributes =
             semconv::messaging(&queue.system, &queue.name, "send", "producer-1", false);
@@ -182,7 +264,9 @@ impl TraceGenerator<'_> {
         let server = &self.topology.services[operation.service].name;
         match &operation.protocol {
             Protocol::Http { method, route } => semconv::http_server(method, route, server, failed),
-            Protocol::Grpc { service, method } => semconv::rpc(service, method, server, failed),
+            Protocol::Grpc { service, method } => {
+                semconv::rpc_server(service, method, server, failed)
+            }
             Protocol::Consumes { queue } => {
                 let queue = &self.topology.queues[*queue];
                 semconv::messaging(&queue.system, &queue.name, "process", server, failed)
@@ -191,13 +275,39 @@ impl TraceGenerator<'_> {
         }
     }
 
-    fn client_attributes(&self, operation: &Operation, failed: bool) -> Attributes {
-        let server = &self.topology.services[operation.service].name;
+    fn client_attributes(
+        &self,
+        operation: &Operation,
+        client: Start,
+        server: Start,
+        outcome: Outcome,
+    ) -> Attributes {
+        let language = self.language(client);
+        let name = self.topology.services[operation.service].name.as_str();
         match &operation.protocol {
-            Protocol::Http { method, route } => semconv::http_client(method, route, server, failed),
-            Protocol::Grpc { service, method } => semconv::rpc(service, method, server, failed),
+            Protocol::Http { method, route } => {
+                let host = Host::Service(name);
+                let mut attributes = semconv::http_client(language, method, route, host, outcome);
+                if self.topology.peer_service {
+                    attributes.push(("peer.service", name.to_owned().into()));
+                }
+                attributes
+            }
+            Protocol::Grpc { service, method } => semconv::rpc_client(
+                language,
+                (service, method),
+                (name, server.resource),
+                outcome,
+            ),
             Protocol::Consumes { .. } | Protocol::Internal { .. } => Attributes::new(),
         }
+    }
+
+    /// Returns the language of the service in which a span starts.
+    fn language(&self, start: Start) -> &'a str {
+        let mut services = self.topology.services.iter();
+        let service = services.find(|service| service.instances.contains(&start.resource));
+        service.expected().map_or("", |service| &service.language)
     }
 }
 

@@ -13,11 +13,19 @@
 #     latency: median duration without calls (default 5ms)
 #     spread:  sigma of the log-normal distribution of the duration (default 0.5)
 #     errors:  percentage of failures, apart from failed calls (default 0)
-#     calls:   to: SERVICE, DATABASE or QUEUE; operation: name of the operation, or the query of a
-#              database (not for queues); percent: probability of the call (default 100)
-# databases, queues: called by services, but without own spans.
-# incidents: changes for --incidents, one after the other. at: SERVICE or DATABASE; operation: one
-#            operation of the service (default: all); latency, errors: the values during the incident.
+#     calls:   to: SERVICE, DATABASE, API or QUEUE; operation: name of the operation, the query of a
+#              database, or METHOD /route of an API; percent: probability of the call (default 100)
+# databases, apis, queues: called by services, but without own spans. An API's name is its host.
+# peer_service: true adds peer.service to HTTP calls between services. Otherwise client spans describe
+#            their target as the usual libraries of the service's language do.
+# incidents: faults for --incidents, one after the other. Each has a name, and some of
+#   at:        SERVICE, DATABASE or API, and optionally operation: one operation of the service, with
+#     latency, errors: the values during the incident
+#     down: true       connections are refused, and the service consumes no messages
+#     hang: TIME       callers give up after timeout (default 1s); the server span ends, and is sent,
+#                      TIME later
+#   scanner:   percentage of the requests from outside that ask for unknown URLs, each a new span name
+#   delay:     age of all spans when they are sent, as behind a tail sampler
 
 namespace: shop
 
@@ -25,12 +33,22 @@ databases:
   - {name: orders-db, system: postgresql, database: orders, latency: 3ms, errors: 0.05}
   - {name: catalog-db, system: postgresql, database: catalog, latency: 2ms}
 
+apis:
+  - {name: api.parcels.example, latency: 60ms, errors: 0.2}
+
 queues:
   - {name: order-events, system: kafka, delay: 40ms}
 
 incidents:
   - {name: errors in payments, at: payments, errors: 45}
   - {name: slow database, at: catalog-db, latency: 700ms, errors: 5}
+  - {name: catalog down, at: catalog, down: true}
+  - {name: payments hang, at: payments, hang: 30s}
+  - {name: scanner, scanner: 60}
+  - {name: errors during a scan, at: payments, errors: 45, scanner: 60}
+  - {name: tail sampler, delay: 30s}
+  - {name: external API fails, at: api.parcels.example, errors: 60}
+  - {name: slow external API, at: api.parcels.example, latency: 2s}
 
 services:
   - name: frontend
@@ -125,4 +143,5 @@ services:
         spread: 0.8
         errors: 0.4
         calls:
+          - {to: api.parcels.example, operation: POST /v1/labels}
           - {to: orders-db, operation: UPDATE orders}
