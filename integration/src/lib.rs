@@ -17,6 +17,7 @@ pub mod file_search;
 pub mod ground_truth;
 pub mod grpc_calls;
 pub mod http;
+pub mod java;
 pub mod ledger;
 pub mod native_histogram;
 pub mod needs;

@@ -38,6 +38,7 @@ mod metric_names;
 mod otel_node_sdk;
 mod otel_python_sdk;
 mod otlp_export;
+mod outages;
 mod overrides_api;
 mod packages;
 mod prometheus_compare;

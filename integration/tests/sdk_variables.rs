@@ -10,7 +10,7 @@ use spanmill_integration::ledger::Ledger;
 use spanmill_integration::polling::test_timeout;
 use spanmill_integration::process::Process;
 use spanmill_integration::spanmill::SINGLE_TENANT;
-use spanmill_integration::{Exposition, Network, eventually, needs, python, readme};
+use spanmill_integration::{Exposition, Network, eventually, java, python, readme};
 use tokio::process::Command;
 
 const HERE: &str = env!("CARGO_MANIFEST_DIR");
@@ -39,21 +39,7 @@ fn python_sdk_logs_nothing() -> anyhow::Result<()> {
 
 #[test]
 fn java_agent_logs_only_its_version() -> anyhow::Result<()> {
-    // Running a source file takes a compiler.
-    let java = needs::program("javac")?.with_file_name("java");
-    let what = "the Java agent of OpenTelemetry, which `make test` fetches with Maven";
-    let agent = needs::tool_file("opentelemetry-javaagent.jar", what)?;
-    let service = [
-        java.display().to_string(),
-        // The faster of the two JIT compilers halves the CPU time of the start.
-        "-XX:TieredStopAtLevel=1".to_owned(),
-        // With an agent, the JVM warns that it cannot share all classes.
-        "-Xshare:off".to_owned(),
-        // Otherwise the agent takes a source file's run for the compiler, and stays off.
-        "-Dotel.javaagent.enabled=true".to_owned(),
-        format!("-javaagent:{}", agent.display()),
-        format!("{HERE}/java/SendAllSignals.java"),
-    ];
+    let service = java::with_agent("SendAllSignals.java")?;
     with_default_spanmill(async || {
         let log = run(&readme_variables()?, &service).await?;
         let mut of_agent = log.lines().filter(|line| line.contains("otel.javaagent"));
