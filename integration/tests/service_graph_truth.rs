@@ -1,13 +1,10 @@
 //! With split, delayed, shuffled and repeated requests, the service graph is exactly the generated
-//! one.
+//! one, by the default rules and by those of Tempo.
 
-use std::path::Path;
-use std::process::Stdio;
-
-use anyhow::{Context as _, ensure};
-use serde_json::Value;
+use anyhow::ensure;
 use spanmill_integration::binaries::binary;
 use spanmill_integration::quick::full_or;
+use spanmill_integration::spangen::Spangen;
 use spanmill_integration::spanmill::SINGLE_TENANT;
 use spanmill_integration::{GroundTruth, Spanmill};
 use tokio::process::Command;
@@ -26,11 +23,10 @@ const BOUNDS: [f64; 13] = [
 /// more than twice this time late.
 const WAIT: &str = "8s";
 
-async fn spanmill() -> anyhow::Result<Spanmill> {
+async fn spanmill(more: &str) -> anyhow::Result<Spanmill> {
     let config = format!(
         "
         metrics_generator:
-          compatibility: tempo
           metrics_ingestion_time_range_slack: 10m
           processor:
             service_graphs:
@@ -38,66 +34,92 @@ async fn spanmill() -> anyhow::Result<Spanmill> {
               histogram_buckets: {BOUNDS:?}
               enable_messaging_system_latency_histogram: true
               enable_virtual_node_label: true
-              enable_unpaired_metrics: true
         overrides:
           defaults:
             ingestion: {{rate_limit_bytes: 1000000000, burst_size_bytes: 1000000000}}
             metrics_generator: {{processors: [service-graphs]}}
         "
     );
-    Spanmill::builder().config(&config).start().await
+    Spanmill::builder()
+        .config(&config)
+        .config(more)
+        .start()
+        .await
 }
 
-/// Runs spangen until it ends and checks that all spans were accepted. Returns their number,
-/// including repeated ones.
-async fn send(spanmill: &Spanmill, truth: &Path) -> anyhow::Result<u64> {
-    // With `peer.service`, a client span whose server span is late makes an edge to a virtual node.
-    let topology = spanmill.directory().join("topology.yaml");
-    let mut print = Command::new(binary("spangen")?);
-    let shop = print.arg("--print-topology").output().await?.stdout;
-    std::fs::write(&topology, [&shop[..], b"peer_service: true\n"].concat())?;
-    let output = Command::new(binary("spangen")?)
-        .args(["--json", "--quiet", "--seed=7", "--rate=max"])
-        .args(["--split=3", "--shuffle=64", "--repeat=5"])
-        .args(["--late=2:1s", "--late=1:17s", "--incidents=2s"])
-        .args(["--incident=errors in payments", "--incident=slow database"])
-        .arg("--compatibility=tempo")
-        .arg(format!("--topology={}", topology.display()))
-        .arg(format!("--wait={WAIT}"))
-        .arg(format!("--spans={}", spans_to_send()))
-        .arg(format!("--endpoint={}", spanmill.otlp_grpc()))
-        .arg("--truth")
-        .arg(truth)
-        .stdin(Stdio::null())
-        .stderr(Stdio::inherit())
-        .kill_on_drop(true)
-        .output()
-        .await?;
-    let report: Value = serde_json::from_slice(&output.stdout).context("no report")?;
-    let spans = |fate| {
-        report
-            .pointer(&format!("/spans/{fate}"))
-            .and_then(Value::as_u64)
-    };
-    let (sent, accepted) = (spans("sent"), spans("accepted"));
-    ensure!(sent == accepted, "not everything was accepted: {report}");
-    sent.context("no number of spans")
-}
-
-#[tokio::test]
-async fn every_edge_is_counted_once_and_none_is_invented() -> anyhow::Result<()> {
-    let spanmill = spanmill().await?;
+/// Runs spangen until it ends, checks that all spans were accepted, and returns its truth.
+async fn send(spanmill: &Spanmill, arguments: &[&str]) -> anyhow::Result<GroundTruth> {
     let file = spanmill.directory().join("truth.json");
-    let sent = send(&spanmill, &file).await?;
+    let (wait, truth) = (
+        format!("--wait={WAIT}"),
+        format!("--truth={}", file.display()),
+    );
+    let arguments = [&["--rate=max", &wait, &truth], arguments].concat();
+    let spangen = Spangen::start(&spanmill.otlp_grpc(), SINGLE_TENANT, &arguments)?;
+    let report = spangen.report().await?;
+    let sent = report.spans.sent;
+    ensure!(
+        sent == report.spans.accepted,
+        "not everything was accepted: {report:?}"
+    );
     let truth = GroundTruth::read(&file)?;
-    let traces = spans_to_send() / 29 * 5;
-    ensure!(truth.traces >= traces, "only {} traces", truth.traces);
     let spans = truth.spans;
     ensure!(
         sent == spans.generated + spans.repeated,
         "{sent} sent, but {spans:?}"
     );
+    Ok(truth)
+}
 
+async fn send_in_disorder(spanmill: &Spanmill, more: &[&str]) -> anyhow::Result<GroundTruth> {
+    let spans = format!("--spans={}", spans_to_send());
+    let arguments = [
+        &[
+            "--seed=7",
+            &spans,
+            "--split=3",
+            "--shuffle=64",
+            "--repeat=5",
+        ][..],
+        &["--late=2:1s", "--late=1:17s", "--incidents=2s"],
+        &["--incident=errors in payments", "--incident=slow database"],
+        more,
+    ];
+    let truth = send(spanmill, &arguments.concat()).await?;
+    let traces = spans_to_send() / 29 * 5;
+    ensure!(truth.traces >= traces, "only {} traces", truth.traces);
+    Ok(truth)
+}
+
+#[tokio::test]
+async fn every_edge_is_counted_once_and_none_is_invented() -> anyhow::Result<()> {
+    let spanmill = spanmill("{}").await?;
+    // Paired calls show which service is behind a target, and that the parents of its spans arrive.
+    let mut truth = send(&spanmill, &["--spans=5000"]).await?;
+    truth.add(send_in_disorder(&spanmill, &[]).await?);
+    compare(spanmill, &truth).await
+}
+
+#[tokio::test]
+async fn with_the_rules_of_tempo_late_spans_are_unpaired() -> anyhow::Result<()> {
+    let config = "
+        metrics_generator:
+          compatibility: tempo
+          processor: {service_graphs: {enable_unpaired_metrics: true}}
+    ";
+    let spanmill = spanmill(config).await?;
+    // With `peer.service`, a client span whose server span is late makes an edge to a virtual node.
+    let file = spanmill.directory().join("topology.yaml");
+    let mut print = Command::new(binary("spangen")?);
+    let shop = print.arg("--print-topology").output().await?.stdout;
+    std::fs::write(&file, [&shop[..], b"peer_service: true\n"].concat())?;
+    let topology = format!("--topology={}", file.display());
+    let truth = send_in_disorder(&spanmill, &["--compatibility=tempo", &topology]).await?;
+    compare(spanmill, &truth).await
+}
+
+async fn compare(spanmill: Spanmill, truth: &GroundTruth) -> anyhow::Result<()> {
+    let spans = truth.spans;
     let ledger = spanmill.settled().await?;
     let differences = truth.differences(&spanmill.generated(SINGLE_TENANT).await?, &BOUNDS)?;
     ensure!(
