@@ -56,6 +56,7 @@ mod remote_write_versions;
 mod sdk_variables;
 mod secrets_stay_hidden;
 mod sender_harness;
+mod series_limit;
 mod service_graph_truth;
 mod settings_reload;
 mod shutdown_collection;

@@ -403,9 +403,11 @@ fn check_buckets(buckets: &[f64], ours: &BTreeMap<SeriesId, f64>, differences: &
 }
 
 /// D20: checks that no span is lost, that the limit is not exceeded, and that every label set has
-/// all of its series.
+/// all of its series. Overflow series may lack the histogram, and then its totals are lower.
 fn limited(limit: u64, recorded: &Outcome, ours: &Outcome) -> Vec<String> {
     const OVERFLOW: &str = "metric_overflow";
+    /// The shared overflow series of span metrics, which exist whatever the limit is.
+    const SMALLEST_LIMIT: u64 = 6;
     type Totals = BTreeMap<(String, Option<String>), f64>;
     let totals = |outcome: &Outcome| -> Totals {
         let mut totals = Totals::new();
@@ -435,43 +437,65 @@ fn limited(limit: u64, recorded: &Outcome, ours: &Outcome) -> Vec<String> {
         .collect()
     };
     let mut differences = Vec::new();
-    let (wanted, got) = (totals(recorded), totals(ours));
-    for key in wanted.keys().chain(got.keys()).collect::<BTreeSet<_>>() {
-        let (want, have) = (wanted.get(key), got.get(key));
-        if !matches!((want, have), (Some(a), Some(b)) if is_close(&key.0, *a, *b)) {
-            differences.push(format!("total {key:?}: {want:?} recorded, {have:?} ours"));
-        }
-    }
     let mut slots: BTreeMap<Labels, BTreeSet<(String, Option<String>)>> = BTreeMap::new();
     for ((name, labels), le) in metrics(ours) {
         slots.entry(labels).or_default().insert((name, le));
     }
     let whole = metrics(recorded).into_iter();
     let whole: BTreeSet<_> = whole.map(|((name, _), le)| (name, le)).collect();
+    let overflow = |labels: &&Labels| labels.contains_key(OVERFLOW);
+    let is_counter = |name: &str| name.ends_with("_total");
+    let mut counters = whole.clone();
+    counters.retain(|(name, _)| is_counter(name));
+    // The spans of the label sets without a histogram.
+    let mut unobserved = 0.0;
     for (labels, series) in &slots {
-        if *series != whole {
+        if overflow(&labels) && *series == counters {
+            let calls = ("traces_spanmetrics_calls_total".to_owned(), labels.clone());
+            unobserved += ours.samples.get(&calls).unwrap_or(&0.0);
+        } else if *series != whole {
             differences.push(format!("label set {labels:?} has only {series:?}"));
         }
     }
-    let overflow = |labels: &&Labels| labels.contains_key(OVERFLOW);
+    let (wanted, got) = (totals(recorded), totals(ours));
+    for key in wanted.keys().chain(got.keys()).collect::<BTreeSet<_>>() {
+        let (want, have, name) = (wanted.get(key), got.get(key), &key.0);
+        let (all, observed) = (*want.unwrap_or(&0.0), *have.unwrap_or(&0.0));
+        let is_right = if is_counter(name) || unobserved == 0.0 {
+            want.is_some() && have.is_some() && is_close(name, all, observed)
+        } else if name.ends_with("count") {
+            is_close(name, all, observed + unobserved)
+        } else {
+            let is_sum = name.ends_with("_sum");
+            is_close(name, all, observed)
+                || observed < all && (is_sum || all <= observed + unobserved)
+        };
+        if !is_right {
+            differences.push(format!("total {key:?}: {want:?} recorded, {have:?} ours"));
+        }
+    }
     if !slots.keys().any(|labels| overflow(&labels)) {
         differences.push("no overflow label set".to_owned());
     }
     for labels in slots.keys().filter(overflow) {
         let mut others = labels.keys().filter(|label| *label != OVERFLOW);
-        let kept = ["service", "client", "server", "connection_type"];
+        let kept = [
+            "service",
+            "span_kind",
+            "status_code",
+            "client",
+            "server",
+            "connection_type",
+        ];
         if others.any(|label| !kept.contains(&label.as_str())) {
             differences.push(format!(
-                "overflow label set {labels:?} has more than its services"
+                "overflow label set {labels:?} has more than its services, kind and status"
             ));
         }
     }
-    let active = slots.iter().filter(|(labels, _)| !overflow(labels));
-    let active: usize = active.map(|(_, series)| series.len()).sum();
-    if active as u64 > limit {
-        differences.push(format!(
-            "{active} series besides overflow, the limit is {limit}"
-        ));
+    let active: usize = slots.values().map(BTreeSet::len).sum();
+    if active as u64 > limit.max(SMALLEST_LIMIT) {
+        differences.push(format!("{active} series, the limit is {limit}"));
     }
     differences
 }

@@ -286,7 +286,9 @@ fn limits_are_compared_by_totals_and_complete_label_sets() {
     let halves = comparison.differences(&recorded, &recorded);
     assert!(!halves.is_empty());
     assert!(
-        halves.iter().all(|line| line.contains("has only")),
+        halves.iter().any(|line| line.contains("has only"))
+            && (halves.iter())
+                .all(|line| line.contains("has only") || line.contains("the limit is")),
         "{halves:?}"
     );
 

@@ -122,10 +122,10 @@ fn receiver_has_the_same_series_with_one_three_and_six_generators() -> anyhow::R
             });
             let series = series.await?;
             eprintln!("{count} generators: {series:?} series");
-            // A label set has 19 series. The overflow series are in addition to the limit.
+            // A label set has 19 series. One service gets 90 % of what the reserve leaves.
             ensure!(
                 series[0] == 190
-                    && (9_000..=10_019).contains(&series[1])
+                    && (8_000..=8_200).contains(&series[1])
                     && *first.get_or_insert(series) == series,
                 "{series:?}"
             );

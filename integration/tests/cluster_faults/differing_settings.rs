@@ -15,7 +15,7 @@ overrides:
   per_tenant_override_period: 1s";
 const OVERRIDES: &str = "
 overrides:
-  single-tenant: {metrics_generator: {processors: [span-metrics-count], max_active_series: 1}}";
+  single-tenant: {metrics_generator: {processors: [span-metrics-count], max_active_series: 4}}";
 
 #[test]
 fn missing_overrides_and_reached_limits_are_reported() -> anyhow::Result<()> {

@@ -51,7 +51,7 @@ pub struct GeneratorConfig {
     pub limiter_type: LimiterType,
 
     /// The maximum number of pushes of one tenant that are applied at the same time. Each one uses
-    /// a lane of its own. Default: 0, the number of CPUs.
+    /// a lane of its own. Tenants with many series use fewer, to save memory. Default: 0, the number of CPUs.
     pub max_lanes: usize,
 
     /// Whether to recognize a push whose bytes were applied for the same tenant within its slack, but

@@ -25,7 +25,7 @@ pub(crate) struct PossibleLabels {
 impl PossibleLabels {
     /// Returns whether new spans can still update a series with these labels.
     pub(crate) fn allows(&self, labels: LabelSet<'_>) -> bool {
-        // Overflow series have this label and at most a service, whatever the dimensions are.
+        // The registry ends overflow series whose labels cannot occur again.
         if labels.get("metric_overflow").is_some() {
             return true;
         }

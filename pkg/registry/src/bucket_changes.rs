@@ -79,7 +79,7 @@ impl Tables {
                 continue;
             };
             for slot in source.slots.active(0..source.slots.len()) {
-                let number = table.readmit(slot.labels(), slot.head.is_overflow, limiter);
+                let number = table.readmit(slot.labels(), slot.head.is_overflow, false, limiter);
                 if let Some(number) = number.expected()
                     && let Some(mut target) =
                         common.add(slot, table, number, limiter, slot.head.updated_ms)

@@ -14,6 +14,13 @@ use crate::table::{END_SOON_MS, Table};
 use crate::tables::Tables;
 use crate::walk::Walk;
 
+/// The time in milliseconds within which a short-lived label set got all its spans, like that of a URL
+/// which a scanner has tried.
+const SHORT_LIFE_MS: i64 = 60_000;
+/// The idle time in milliseconds after which a label set can end early. A scraper needs two
+/// visits: one for the zero, and one for the value.
+const EARLY_END_MS: i64 = 120_000;
+
 /// The times of one collection, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug)]
 pub struct Collection<'a> {
@@ -57,8 +64,10 @@ impl Collection<'_> {
                 self.collect_slots(tables, index, numbers, sink, &mut stats);
             }
         }
+        let mut tables = tables.lock();
+        tables.collected_ms = self.now_ms;
         if stats.ended > 0 {
-            tables.lock().key_versions.removals += 1;
+            tables.key_versions.removals += 1;
         }
         stats
     }
@@ -73,9 +82,16 @@ impl Collection<'_> {
         stats: &mut CollectStats,
     ) -> Option<()> {
         tables.move_counts(index, numbers.clone(), self.now_ms);
+        // From the previous collection, so that it has written the last values.
+        let early_ms = tables.collected_ms.min(self.now_ms) - EARLY_END_MS;
         let (table, successors, limiter) = tables.with_successors(index)?;
         let is_live = table.is_live();
         for number in numbers {
+            let is_overflow = table.slots.get(number)?.head.is_overflow;
+            if is_overflow && is_live {
+                table.end_soon_if_excess(number);
+                table.review_histograms(number, limiter);
+            }
             let slot = table.slots.get_mut(number)?;
             if !slot.head.is_in_use() || is_live && slot.head.state == SlotState::Admitted {
                 continue;
@@ -83,8 +99,19 @@ impl Collection<'_> {
             // If the clock was ahead and has been set back, the time of the last update is in the
             // future. That must not keep the series alive.
             slot.head.updated_ms = slot.head.updated_ms.min(self.now_ms);
-            if is_live && !self.is_idle(slot.head) {
+            // Makes room for other services, so that a flood does not cost them their detail, or for the reserve.
+            let ends_early = !is_overflow
+                && slot.head.collected != 0
+                && (END_SOON_MS + 2..early_ms).contains(&slot.head.updated_ms)
+                && (is_short_lived(slot.head) || limiter.is_exceeded_by_overflow())
+                && limiter.exceeds_share(|| table.schema.services(slot.labels()));
+            if is_live && !self.is_idle(slot.head) && !ends_early {
                 stats.series += self.write_samples(slot, &table.schema, sink);
+                if is_overflow {
+                    stats.ended += self.end_omitted_histograms(table, number, sink)?;
+                    // After the samples, so that they start later than all that has made room for them.
+                    table.offer_histograms(number, limiter);
+                }
                 continue;
             }
             let slot = table.slots.get(number)?;
@@ -94,7 +121,7 @@ impl Collection<'_> {
                 sink.started(slot.head.started_ms);
             }
             let continued = self.continued(slot.labels(), &successors);
-            write_end(slot, &table.schema, &continued, self.now_ms, sink);
+            write_end(slot, table.schema.columns(), &continued, self.now_ms, sink);
             table.end(number, limiter);
             stats.ended += table.schema.series();
         }
@@ -124,10 +151,11 @@ impl Collection<'_> {
             is_zero: false,
             consumer: Some(Consumer::RemoteWrite),
         };
+        let head = *slot.head;
         let mut writer = SampleWriter::start(&mut slot, schema, reader, sink);
         let (mut series, mut collected) = (0, 0);
         for column in schema.columns() {
-            if !column.is_absent(writer.row) {
+            if !column.is_absent(writer.row) && !head.omits(column) {
                 writer.write(column);
                 series += column.series;
                 collected |= column.bit;
@@ -137,6 +165,28 @@ impl Collection<'_> {
         slot.exemplars
             .release_received(&mut slot.head.exemplars, Consumer::bits(self.consumers));
         series
+    }
+
+    /// Writes staleness markers for the histograms that a slot has lost, right after its samples.
+    /// Returns the number of series.
+    fn end_omitted_histograms(
+        self,
+        table: &mut Table,
+        number: u32,
+        sink: &mut impl SampleSink,
+    ) -> Option<u64> {
+        let slot = table.slots.get(number)?;
+        let is_lost = |column: &&Column| {
+            let is_collected = slot.head.collected & column.bit != 0;
+            slot.head.omits(column) && (is_collected || is_native_collected(slot, column))
+        };
+        let lost = || table.schema.histograms().filter(is_lost);
+        let series = lost().map(|column| column.series).sum();
+        if series > 0 {
+            write_end(slot, lost(), &[], self.now_ms, sink);
+            table.slots.get_mut(number)?.clear_histograms(&table.schema);
+        }
+        Some(series)
     }
 
     /// Returns the metrics that the successors of a replaced table write or end for a label set in
@@ -167,7 +217,7 @@ pub(crate) fn write_ends(tables: &Mutex<Tables>, now_ms: i64, sink: &mut impl Sa
             for slot in table.slots.range(numbers) {
                 if slot.head.is_in_use() && is_known(slot, &table.schema) {
                     sink.label_set(slot.labels());
-                    write_end(slot, &table.schema, &[], now_ms, sink);
+                    write_end(slot, table.schema.columns(), &[], now_ms, sink);
                 }
             }
         }
@@ -176,15 +226,15 @@ pub(crate) fn write_ends(tables: &Mutex<Tables>, now_ms: i64, sink: &mut impl Sa
 
 /// Writes staleness markers for the collected series of a slot, except those that the metrics
 /// `continued` of other tables continue.
-fn write_end(
+fn write_end<'c>(
     slot: Slot<'_>,
-    schema: &Schema,
+    columns: impl IntoIterator<Item = &'c Column>,
     continued: &[&Column],
     now_ms: i64,
     sink: &mut impl SampleSink,
 ) {
     let stale = [Point::stale(now_ms)];
-    for column in schema.columns() {
+    for column in columns {
         sink.metric(column.metric.metadata());
         if is_native_collected(slot, column)
             && !continued
@@ -218,6 +268,10 @@ fn write_end(
             sink.series(Series { name, le: None }, &stale, None);
         }
     }
+}
+
+fn is_short_lived(head: &SlotHead) -> bool {
+    head.updated_ms.saturating_sub(head.started_ms) <= SHORT_LIFE_MS
 }
 
 /// Returns whether receivers have got any sample of a slot.

@@ -66,10 +66,6 @@ fn width(column: &Column) -> usize {
     }
 }
 
-fn is_histogram(column: &Column) -> bool {
-    column.native.is_some() || !column.le.is_empty()
-}
-
 fn table_width(schema: &Schema) -> usize {
     schema.columns().iter().map(width).sum()
 }
@@ -174,7 +170,7 @@ fn read_counts(slot: Slot<'_>, schema: &Schema, counts: &mut Vec<f64>) {
             _ => counts.extend(cells_at(slot.row(), &column.plain_cells())),
         }
         // The last number of a histogram is its sum.
-        if let Some(sum) = counts.last_mut().filter(|_| is_histogram(column)) {
+        if let Some(sum) = counts.last_mut().filter(|_| column.is_histogram()) {
             *sum *= SUM_SCALE;
         }
     }
@@ -241,7 +237,7 @@ impl<'a> Increase<'a> {
         };
         let numbers = cells_at(self.counts, &(start..start + width(column)));
         match numbers.split_last() {
-            Some((sum, counts)) if is_histogram(column) => (counts, *sum),
+            Some((sum, counts)) if column.is_histogram() => (counts, *sum),
             _ => (numbers, 0.0),
         }
     }

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::bucket_changes::are_nested;
 use crate::common_metrics::CommonMetrics;
 use crate::exemplars::SAMPLED;
-use crate::schema::{Column, MetricKind};
+use crate::schema::{Column, MetricKind, Schema};
 use crate::slots::{Slot, SlotState};
 use crate::snapshot::{self, SnapshotHeader, SnapshotStats};
 use crate::table::{Resolved, Table};
@@ -114,7 +114,7 @@ impl Adder {
             }
             self.added.rejected_series += source.schema.series().saturating_sub(series);
             if !common.columns.is_empty() {
-                self.add_slot(slot, &mut home, index, &mut common);
+                self.add_slot(slot, &source.schema, &mut home, index, &mut common);
             }
         }
     }
@@ -122,6 +122,7 @@ impl Adder {
     fn add_slot(
         &mut self,
         slot: Slot<'_>,
+        source: &Schema,
         home: &mut Tables,
         index: usize,
         common: &mut CommonMetrics<'_>,
@@ -129,9 +130,11 @@ impl Adder {
         let Some((table, limiter)) = home.get_mut(index) else {
             return;
         };
+        let (labels, now_ms) = (slot.labels(), self.now_ms);
+        let has_failures = table.schema.overflow.has_failures(source, slot.row());
         let resolved = match slot.head.is_overflow {
-            true => Resolved::Slot(table.overflow(slot.labels(), self.now_ms)),
-            false => table.resolve(slot.labels(), limiter, self.now_ms),
+            true => Resolved::Slot(table.overflow(labels, has_failures, limiter, now_ms)),
+            false => table.resolve(labels, has_failures, limiter, now_ms),
         };
         let (Resolved::Slot(number) | Resolved::Overflow(number)) = resolved;
         if let Some(mut target) = common.add(slot, table, number, limiter, self.now_ms) {

@@ -6,7 +6,7 @@ mod key_table;
 mod lane_table;
 
 use std::iter;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use model::LabelSetBuf;
 use parking_lot::{Mutex, MutexGuard};
@@ -23,12 +23,19 @@ const MERGE_AFTER_MS: i64 = 1_000;
 /// The number of keys that a lane stores beyond twice the number of slots of the table. The keys
 /// are a cache, and many raw values can lead to one label set.
 const SPARE_KEYS: usize = 8 * 1024;
+/// The memory in bytes that the lanes of a tenant may need together. A tenant with many label sets
+/// uses fewer lanes: see docs/adr/0038-memory-budget-for-lanes.md.
+const LANES_BYTES: usize = 4 << 20;
+/// The number of lanes that a tenant can use whatever its size.
+const LEAST_LANES: usize = 3;
 
 /// The lanes of one tenant. A lane allocates memory only when all earlier ones are busy.
 #[derive(Debug)]
 pub(crate) struct Lanes {
     first: Mutex<Lane>,
     others: Box<[Mutex<Lane>]>,
+    /// The number of lanes that fit into [`LANES_BYTES`]. Pushes do not use the others.
+    usable: AtomicUsize,
     /// The sequence number of the next batch of updates.
     sequence: AtomicU64,
 }
@@ -54,6 +61,7 @@ impl Lanes {
         Self {
             first: Mutex::default(),
             others: (1..max).map(|_| Mutex::default()).collect(),
+            usable: AtomicUsize::new(max.max(1)),
             sequence: AtomicU64::new(1),
         }
     }
@@ -62,10 +70,23 @@ impl Lanes {
         iter::once(&self.first).chain(&self.others)
     }
 
-    /// Returns the first free lane. If all are in use, this waits for the first one.
+    /// Returns the first free lane. If all are in use, this waits for one of them.
     fn acquire(&self) -> MutexGuard<'_, Lane> {
-        let free = self.all().find_map(Mutex::try_lock);
-        free.unwrap_or_else(|| self.first.lock())
+        let usable = self.usable.load(Ordering::Relaxed);
+        let free = self.all().take(usable).find_map(Mutex::try_lock);
+        free.unwrap_or_else(|| {
+            // The sequence number spreads the waiting pushes over the lanes.
+            let lane = self.all().nth(self.batches() as usize % usable);
+            lane.unwrap_or(&self.first).lock()
+        })
+    }
+
+    /// Adapts the number of usable lanes to the label sets of the tables.
+    fn fit_to(&self, tables: &Tables) {
+        let bytes = tables.live().map(|(_, table)| LaneTable::most_bytes(table));
+        let fitting = LANES_BYTES / bytes.sum::<usize>().max(1);
+        let usable = fitting.max(LEAST_LANES).min(1 + self.others.len());
+        self.usable.store(usable, Ordering::Relaxed);
     }
 
     /// Counts a batch of updates, and returns its sequence number.
@@ -126,6 +147,7 @@ impl Lanes {
                     applied.counted += u64::from(update.spans);
                 }
             }
+            self.fit_to(tables);
         }
         if lane.rows() >= MERGE_ROWS || now_ms - lane.opened_ms >= MERGE_AFTER_MS {
             lane.merge(&mut tables.lock(), now_ms);
@@ -144,6 +166,7 @@ impl Lanes {
 
     /// Frees the memory of idle lanes, and the parts of lanes that belong to removed tables.
     pub(crate) fn shrink(&self, tables: &Mutex<Tables>) {
+        self.fit_to(&tables.lock());
         let removed: Vec<_> = tables.lock().list.iter().map(Table::is_removed).collect();
         for mut lane in self.all().map(Mutex::lock) {
             for (rows, is_removed) in lane.tables.iter_mut().zip(&removed) {
@@ -217,7 +240,16 @@ fn new_row(
         return None;
     }
     let table = tables.list.get_mut(id.index).expected()?;
-    match table.resolve(tables.buffer.finish(), &mut tables.limiter, now_ms) {
+    let is_failed = id
+        .schema
+        .overflow
+        .is_failed_update(&id.schema, &update.values);
+    match table.resolve(
+        tables.buffer.finish(),
+        is_failed,
+        &mut tables.limiter,
+        now_ms,
+    ) {
         Resolved::Slot(slot) => {
             if rows.keys.len() >= table.slots.len() as usize * 2 + SPARE_KEYS {
                 // The keys are only a cache, so they can be dropped at any time. Rows store their

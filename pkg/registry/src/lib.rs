@@ -16,6 +16,7 @@
 //! | `Table` | gives each label set its own slot or, over the limits, an overflow slot |
 //! | `Slots` | stores the labels, cumulative values and exemplars of one table |
 //! | `Limiter` | counts series and label values against the [`Limits`], over all tables |
+//! | `Reserve` | the part of the limits for overflow slots, with priority for failures |
 //! | `Walk` | reads a table a few slots at a time, so that pushes do not wait for the lock |
 //!
 //! Each reader has a module: `collect` for remote write, `scrape`, `snapshot` for restarts,

@@ -2,6 +2,7 @@
 //! shares for its services.
 
 mod label_limiter;
+mod reserve;
 
 use std::collections::HashMap;
 
@@ -10,14 +11,15 @@ use overrides::{LimiterType, RegistryConfig};
 
 use self::label_limiter::LabelLimiter;
 pub use self::label_limiter::{LABEL_OVERFLOW, LabelStats};
+pub(crate) use self::reserve::{Claim, Class, Reserve};
 use crate::hyperloglog::RecentCardinality;
 
 /// The maximum ratio between the series of one service and the free series of the tenant. The same
 /// ratio applies to label sets.
 ///
 /// As a result, the service with the most series overflows first, and there is always room for a
-/// service that has none yet: a single service can take 90 % of the limit. Network switches share
-/// packet buffers between ports by the same rule. Source: Choudhury and Hahne, "Dynamic queue
+/// service that has none yet: a single service can take 90 % of what the reserve leaves. Network
+/// switches share packet buffers between ports by the same rule. Source: Choudhury and Hahne, "Dynamic queue
 /// length thresholds for shared-memory packet switches" (1998).
 const SHARE_OF_FREE: u64 = 9;
 
@@ -29,9 +31,9 @@ const GENERATIONS: usize = 3;
 /// The limits of one tenant's registry. 0 is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum number of active series, without overflow series.
+    /// The maximum number of active series, including overflow series.
     pub max_active_series: u64,
-    /// The maximum number of active label sets, without those of overflow series.
+    /// The maximum number of active label sets, including those of overflow series.
     pub max_active_entities: u64,
     /// The maximum number of distinct values of one label. Further ones are replaced by
     /// [`LABEL_OVERFLOW`](crate::LABEL_OVERFLOW).
@@ -51,7 +53,7 @@ pub struct Counts {
 /// Statistics about a registry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RegistryStats {
-    /// Series and label sets that count against the limits.
+    /// Series and label sets that count against the limits, including overflow series.
     pub active: Counts,
     /// Series and label sets that have been added since the start.
     pub added: Counts,
@@ -70,13 +72,17 @@ pub(crate) type ServiceKeys = [Option<u64>; 2];
 #[derive(Debug, Default)]
 pub(crate) struct Limiter {
     pub(crate) limits: Limits,
-    active: Counts,
+    /// The active series and label sets, without overflow series.
+    own: Counts,
+    reserve: Reserve,
     added: Counts,
     /// The active series and label sets of each service, by its key.
     services: HashMap<u64, Counts>,
     /// Whether label sets are being moved from one table to another. Then the shares of services do
     /// not apply.
     is_moving: bool,
+    /// While a table is replaced, what its label sets may fill up to. Otherwise 0.
+    move_ceiling: Counts,
     pub(crate) labels: LabelLimiter,
     /// A buffer for label sets in which values are replaced.
     pub(crate) buffer: LabelSetBuf,
@@ -104,7 +110,16 @@ impl From<&RegistryConfig> for Limits {
 impl Limiter {
     /// Returns what is active now.
     pub(crate) fn active(&self) -> Counts {
-        self.active
+        let overflow = self.reserve.used();
+        Counts {
+            series: self.own.series + overflow.series,
+            entities: self.own.entities + overflow.entities,
+        }
+    }
+
+    /// Returns what is active now, without overflow series.
+    pub(crate) fn own(&self) -> Counts {
+        self.own
     }
 
     /// Returns what has been admitted since the start.
@@ -120,13 +135,18 @@ impl Limiter {
             ..
         } = self.limits;
         if max_active_series != 0 || max_active_entities != 0 {
-            let active = self.active;
+            let active = self.unavailable();
             let fits = |has: Counts| {
                 has_room(active.series, has.series, series, max_active_series)
                     && has_room(active.entities, has.entities, 1, max_active_entities)
             };
             let sharing = services.iter().flatten().filter(|_| !self.is_moving);
-            if !fits(Counts::default()) || !sharing.map(|key| self.of_service(*key)).all(fits) {
+            let (own, ceiling) = (self.own, self.move_ceiling);
+            let is_moved = (max_active_series == 0 || own.series + series <= ceiling.series)
+                && (max_active_entities == 0 || own.entities < ceiling.entities);
+            if !(fits(Counts::default()) || is_moved)
+                || !sharing.map(|key| self.of_service(*key)).all(fits)
+            {
                 return false;
             }
         }
@@ -136,12 +156,13 @@ impl Limiter {
 
     /// Returns whether the existing label sets can have `more` series.
     pub(crate) fn has_room_for(&self, more: u64) -> bool {
-        has_room(self.active.series, 0, more, self.limits.max_active_series)
+        let taken = self.own.series + self.reserve.size().series;
+        has_room(taken, 0, more, self.limits.max_active_series)
     }
 
     /// Admits a label set that was admitted before, whatever the limits are now.
     pub(crate) fn readmit(&mut self, series: u64, services: ServiceKeys) {
-        self.active.add(series);
+        self.own.add(series);
         self.added.add(series);
         for key in services.into_iter().flatten() {
             self.services.entry(key).or_default().add(series);
@@ -150,7 +171,7 @@ impl Limiter {
 
     /// Removes a label set that has ended.
     pub(crate) fn release(&mut self, series: u64, services: ServiceKeys) {
-        self.active.subtract(series);
+        self.own.subtract(series);
         for key in services.iter().flatten() {
             if let Some(counts) = self.services.get_mut(key) {
                 counts.subtract(series);
@@ -168,12 +189,99 @@ impl Limiter {
         self.added.subtract(series);
     }
 
+    /// Prepares for moving the label sets of a table. They may take all but the reserve, or as much as
+    /// they have now if that is more.
+    pub(crate) fn start_move(&mut self) {
+        let (limits, own, size) = (self.limits, self.own, self.reserve.size());
+        let ceiling = |limit: u64, size, own| limit.saturating_sub(size).max(own);
+        self.move_ceiling = Counts {
+            series: ceiling(limits.max_active_series, size.series, own.series),
+            entities: ceiling(limits.max_active_entities, size.entities, own.entities),
+        };
+    }
+
+    pub(crate) fn finish_move(&mut self) {
+        self.move_ceiling = Counts::default();
+    }
+
     /// Runs `admit` without the shares of services, for a label set that was admitted to another table.
     pub(crate) fn without_shares<T>(&mut self, admit: impl FnOnce(&mut Self) -> T) -> T {
         self.is_moving = true;
         let admitted = admit(self);
         self.is_moving = false;
         admitted
+    }
+
+    /// Returns whether one of some services has more than its share, because others have grown since its label
+    /// sets were admitted, or because the limit was lowered.
+    pub(crate) fn exceeds_share(&self, services: impl FnOnce() -> ServiceKeys) -> bool {
+        let (limits, taken) = (self.limits, self.unavailable());
+        let exceeds = |has: u64, taken: u64, max: u64| {
+            max != 0 && has > max.saturating_sub(taken).saturating_mul(SHARE_OF_FREE)
+        };
+        let exceeds = |has: Counts| {
+            exceeds(has.series, taken.series, limits.max_active_series)
+                || exceeds(has.entities, taken.entities, limits.max_active_entities)
+        };
+        // No service has more than the tenant, which saves hashing names far from the limit.
+        exceeds(self.own)
+            && (services().into_iter().flatten()).any(|key| exceeds(self.of_service(key)))
+    }
+
+    /// Returns whether the total exceeds a limit only with the overflow series. That happens if other label
+    /// sets were admitted to what is now the reserve.
+    pub(crate) fn is_exceeded_by_overflow(&self) -> bool {
+        let (limits, own, all) = (self.limits, self.own, self.active());
+        let exceeds = |max: u64, own: u64, all: u64| max != 0 && (own..all).contains(&max);
+        exceeds(limits.max_active_series, own.series, all.series)
+            || exceeds(limits.max_active_entities, own.entities, all.entities)
+    }
+
+    pub(crate) fn reserve(&self) -> &Reserve {
+        &self.reserve
+    }
+
+    /// Adapts the reserve to the limits, and to what the shared overflow slots of all tables take.
+    pub(crate) fn resize_reserve(&mut self, shared: Counts) {
+        self.reserve.resize(self.limits, shared);
+    }
+
+    /// Returns whether an overflow slot can get `more` series for its histograms, or keep them.
+    pub(crate) fn has_room_for_histograms(&self, more: u64, had_them: bool) -> bool {
+        self.reserve
+            .has_room_for_histograms(more, had_them, self.own.series)
+    }
+
+    /// Counts an overflow slot that starts, changes or ends.
+    pub(crate) fn change_overflow(&mut self, before: Option<Claim>, now: Option<Claim>) {
+        before.into_iter().for_each(|it| self.reserve.remove(it));
+        now.into_iter().for_each(|it| self.reserve.add(it));
+        let [series_before, series] = [before, now].map(|it| it.map_or(0, Claim::series));
+        self.added.series += series.saturating_sub(series_before);
+        self.added.entities += u64::from(before.is_none() && now.is_some());
+    }
+
+    /// Does the same as [`move_out`](Self::move_out) for an overflow slot.
+    pub(crate) fn move_out_overflow(&mut self, claim: Claim) {
+        self.reserve.remove(claim);
+        self.added.subtract(claim.series());
+    }
+
+    /// Runs `rearrange`, which takes overflow series out of the reserve and puts some of them back.
+    /// They do not count as added.
+    pub(crate) fn rearranging(&mut self, rearrange: impl FnOnce(&mut Self)) {
+        let added = self.added;
+        rearrange(self);
+        self.added = added;
+    }
+
+    /// Returns the part of the limits that a new label set cannot have.
+    fn unavailable(&self) -> Counts {
+        let withheld = self.reserve.withheld();
+        Counts {
+            series: self.own.series + withheld.series,
+            entities: self.own.entities + withheld.entities,
+        }
     }
 
     fn of_service(&self, key: u64) -> Counts {

@@ -282,7 +282,7 @@ impl Registry {
         self.tables.lock().limiter.active()
     }
 
-    /// Returns the number of label sets of a table that count against the limits.
+    /// Returns the number of label sets of a table, without those of overflow series.
     pub fn label_sets(&self, table: &TableId) -> u64 {
         let mut label_sets = 0;
         let mut walk = Walk::new(&self.tables, table.index).in_steps_of(4_096);
@@ -311,7 +311,7 @@ impl Registry {
         self.lanes.batches()
     }
 
-    /// Surveys every label set that counts against the limits.
+    /// Surveys every label set, except those of overflow series.
     /// [`FamilySurvey::without`](crate::FamilySurvey::without) counts label sets without the labels
     /// `dropped`.
     ///

@@ -1,14 +1,15 @@
 //! The schema of a table: the metrics that share a label set, and the layout of their values in a
 //! row.
 
+mod overflow_rule;
+
 use std::mem::discriminant;
 use std::ops::Range;
 
-use model::{LabelSet, Metadata, MetricType, Series};
+use model::{Metadata, MetricType, Series};
 use telemetry::Expected;
 
-use crate::fingerprint::hash_label;
-use crate::limits::ServiceKeys;
+use self::overflow_rule::OverflowRule;
 use crate::native_histogram::{NATIVE_CELLS, NativeBuckets};
 use crate::update::MAX_METRICS;
 
@@ -110,10 +111,7 @@ pub struct Schema {
     limits_labels: bool,
     /// Whether merging a row takes more than adding up its cells.
     pub(crate) has_gauges_or_natives: bool,
-    /// The labels that overflow series keep: first those with the names of services.
-    overflow_labels: Vec<String>,
-    /// The number of labels with the names of services, at most two.
-    services: usize,
+    pub(crate) overflow: OverflowRule,
     /// The most exemplars of a histogram that a consumer gets at once.
     max_exemplars: Option<usize>,
 }
@@ -229,51 +227,6 @@ impl Schema {
         }
     }
 
-    /// Shares the limits on series between services. `label` is the label with the name of the
-    /// service. Each service gets its own overflow series.
-    #[must_use]
-    pub fn shared_by_service(self, label: &str) -> Self {
-        Self {
-            overflow_labels: vec![label.to_owned()],
-            services: 1,
-            ..self
-        }
-    }
-
-    /// Does the same for series about the calls between services. `labels` are the labels with the
-    /// names of client and server. Their overflow series keep these and the label `kind`, which may
-    /// only have a few values.
-    #[must_use]
-    pub fn shared_by_client_and_server(self, labels: [&str; 2], kind: &str) -> Self {
-        let [client, server] = labels;
-        Self {
-            overflow_labels: [client, server, kind].map(str::to_owned).into(),
-            services: 2,
-            ..self
-        }
-    }
-
-    /// Returns the labels with the names of the services that share the limits, at most two.
-    pub(crate) fn service_labels(&self) -> &[String] {
-        self.overflow_labels
-            .get(..self.services)
-            .expected()
-            .unwrap_or_default()
-    }
-
-    /// Returns the services that a label set belongs to. There are none if services do not share
-    /// the limits. All spans without a service count as one.
-    pub(crate) fn services(&self, labels: LabelSet<'_>) -> ServiceKeys {
-        let key = |name: &String| hash_label(name, labels.get(name).unwrap_or(""));
-        let mut keys = self.service_labels().iter().map(key);
-        [keys.next(), keys.next()]
-    }
-
-    /// Returns the labels that overflow series keep.
-    pub(crate) fn overflow_labels(&self) -> &[String] {
-        &self.overflow_labels
-    }
-
     pub(crate) fn max_exemplars(&self) -> usize {
         self.max_exemplars.unwrap_or(usize::MAX)
     }
@@ -328,6 +281,11 @@ impl Schema {
             .filter_map(|column| column.native.as_ref())
     }
 
+    /// Returns the columns of all histograms.
+    pub(crate) fn histograms(&self) -> impl Iterator<Item = &Column> {
+        self.metrics.iter().filter(|column| column.is_histogram())
+    }
+
     pub(crate) fn columns(&self) -> &[Column] {
         &self.metrics
     }
@@ -349,6 +307,10 @@ impl NativeColumn {
 }
 
 impl Column {
+    pub(crate) fn is_histogram(&self) -> bool {
+        self.native.is_some() || !self.le.is_empty()
+    }
+
     /// Returns whether an exemplar with this cell number belongs to the metric.
     pub(crate) fn has_exemplar_cell(&self, cell: u16) -> bool {
         let cell = usize::from(cell);

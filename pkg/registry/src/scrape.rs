@@ -92,7 +92,8 @@ impl Scrape {
         // A sparse counter appears with its first value that is not 0. The scraper needs an earlier
         // 0, so it is reported even without a value.
         let needs_zero = self.last_ms.is_some() && column.metric.kind == MetricKind::Counter;
-        if slot.head.state != SlotState::Active || column.is_absent(slot.row) && !needs_zero {
+        let is_absent = column.is_absent(slot.row) && !needs_zero;
+        if slot.head.state != SlotState::Active || is_absent || slot.head.omits(column) {
             return;
         }
         let is_zero = self

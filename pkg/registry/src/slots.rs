@@ -14,7 +14,7 @@ use crate::allocation_size::padded_capacity;
 use crate::exemplars::{Entry, Exemplars, NONE};
 use crate::fingerprint::hash_labels;
 use crate::native_histogram::{Histogram, NativeHistograms};
-use crate::schema::{NativeColumn, Schema};
+use crate::schema::{Column, NativeColumn, Schema};
 
 /// The number of slots whose rows share one block of memory.
 const BLOCK_SLOTS: usize = 64;
@@ -58,6 +58,9 @@ pub(crate) struct SlotHead {
     pub(crate) state: SlotState,
     /// Whether it is an overflow slot, which holds the counts of label sets over the limits.
     pub(crate) is_overflow: bool,
+    /// Whether collections and scrapes leave out its histograms, to save room in the reserve. They
+    /// still count, for the web pages.
+    pub(crate) omits_histograms: bool,
     /// The metrics that have been collected, one bit each. A zero sample precedes the first value
     /// of the others.
     pub(crate) collected: u8,
@@ -100,6 +103,11 @@ impl Slots {
     /// Returns the number of slots, including free ones. All slot numbers are below this.
     pub(crate) fn len(&self) -> u32 {
         self.heads.len() as u32
+    }
+
+    /// Returns the number of slots that are not free.
+    pub(crate) fn label_sets(&self) -> usize {
+        self.index.len()
     }
 
     /// Returns whether there are no label sets.
@@ -190,6 +198,7 @@ impl Slots {
             labels: self.labels.add(labels.as_bytes()),
             state: SlotState::Admitted,
             is_overflow,
+            omits_histograms: false,
             collected: 0,
             exemplars: NONE,
             updated_ms: now_ms,
@@ -270,6 +279,11 @@ impl Slots {
 }
 
 impl SlotHead {
+    /// Returns whether collections and scrapes leave out a metric.
+    pub(crate) fn omits(&self, column: &Column) -> bool {
+        self.omits_histograms && column.is_histogram()
+    }
+
     /// Returns whether the slot has a label set that has not ended.
     pub(crate) fn is_in_use(&self) -> bool {
         matches!(self.state, SlotState::Admitted | SlotState::Active)
@@ -319,6 +333,17 @@ impl<'a> SlotMut<'a> {
     pub(crate) fn clear_details(&mut self) {
         self.natives.clear(self.number);
         self.exemplars.release_received(&mut self.head.exemplars, 0);
+    }
+
+    /// Resets the histograms to the state before their first observation and sample.
+    pub(crate) fn clear_histograms(&mut self, schema: &Schema) {
+        for column in schema.histograms() {
+            self.head.collected &= !column.bit;
+            if let Some(cells) = self.row.get_mut(column.cells.clone()).expected() {
+                cells.fill(0.0);
+            }
+        }
+        self.clear_details();
     }
 
     /// Ends the slot. The caller removes it from the limits.

@@ -73,29 +73,32 @@ impl Table {
         }
     }
 
-    /// Returns the slot of a label set, and creates it if the limits allow it.
+    /// Returns the slot of a label set, and creates it if the limits allow it. `has_failures` is
+    /// whether its counts add to the counter of failures.
     pub(crate) fn resolve(
         &mut self,
         labels: LabelSet<'_>,
+        has_failures: bool,
         limiter: &mut Limiter,
         now_ms: i64,
     ) -> Resolved {
         let (hash, known) = self.find(labels);
         if known.is_some() {
-            return self.admit(hash, labels, known, limiter, now_ms);
+            return self.admit(hash, labels, known, has_failures, limiter, now_ms);
         }
         if let Some(superseding) = &mut self.superseding {
             superseding.end_replaced(&mut self.slots, labels);
         }
         if !self.schema.limits_labels() || limiter.labels.is_off() {
-            return self.admit(hash, labels, None, limiter, now_ms);
+            return self.admit(hash, labels, None, has_failures, limiter, now_ms);
         }
         let mut buffer = std::mem::take(&mut limiter.buffer);
-        let (labels, (hash, known)) = match limiter.labels.limit(labels, &mut buffer) {
+        let is_status = |name: &str, value: &str| self.schema.overflow.is_status(name, value);
+        let (labels, (hash, known)) = match limiter.labels.limit(labels, is_status, &mut buffer) {
             Some(limited) => (limited, self.find(limited)),
             None => (labels, (hash, None)),
         };
-        let resolved = self.admit(hash, labels, known, limiter, now_ms);
+        let resolved = self.admit(hash, labels, known, has_failures, limiter, now_ms);
         limiter.buffer = buffer;
         resolved
     }
@@ -112,6 +115,7 @@ impl Table {
         hash: u64,
         labels: LabelSet<'_>,
         known: Option<u32>,
+        has_failures: bool,
         limiter: &mut Limiter,
         now_ms: i64,
     ) -> Resolved {
@@ -125,7 +129,7 @@ impl Table {
             }
             _ => {
                 self.rejected.insert(hash);
-                Resolved::Overflow(self.overflow(labels, now_ms))
+                Resolved::Overflow(self.overflow(labels, has_failures, limiter, now_ms))
             }
         }
     }
@@ -136,8 +140,11 @@ impl Table {
             return true;
         }
         let slot = self.slots.get(number);
-        let restarts =
-            slot.is_some_and(|slot| slot.head.is_overflow || self.has_room(slot.labels(), limiter));
+        // An overflow slot restarts when the reserve admits it.
+        let restarts = self.successor.is_some()
+            || slot.is_some_and(|slot| {
+                !slot.head.is_overflow && self.has_room(slot.labels(), limiter)
+            });
         if restarts {
             self.slots.revive(number, now_ms);
         }
@@ -150,33 +157,26 @@ impl Table {
             || limiter.admit(self.schema.series(), self.schema.services(labels))
     }
 
-    /// Returns the overflow slot for a label set.
-    pub(crate) fn overflow(&mut self, labels: LabelSet<'_>, now_ms: i64) -> u32 {
-        self.overflows
-            .slot_for(&mut self.slots, &self.schema, labels, now_ms)
-    }
-
     /// Adds a label set of a restored registry, whatever the limits are now. Returns `None` if it
     /// exists already.
     pub(crate) fn readmit(
         &mut self,
         labels: LabelSet<'_>,
         is_overflow: bool,
+        omits_histograms: bool,
         limiter: &mut Limiter,
     ) -> Option<u32> {
         let (hash, None) = self.find(labels) else {
             return None;
         };
-        let number = self.slots.add(hash, labels, is_overflow, 0);
         if is_overflow {
-            self.overflows.insert(labels, number);
-        } else {
-            limiter.readmit(self.schema.series(), self.schema.services(labels));
-            if self.schema.limits_labels() {
-                limiter.labels.add(labels);
-            }
+            return Some(self.readmit_overflow(labels, omits_histograms, limiter, 0));
         }
-        Some(number)
+        limiter.readmit(self.schema.series(), self.schema.services(labels));
+        if self.schema.limits_labels() {
+            limiter.labels.add(labels);
+        }
+        Some(self.slots.add(hash, labels, false, 0))
     }
 
     /// Adds a row of counts to a slot, and returns the slot. If it has ended and the limits do not
@@ -193,7 +193,13 @@ impl Table {
     ) -> Option<SlotMut<'_>> {
         if self.slots.is_ended(number) && !self.continues(number, limiter, now_ms) {
             let labels = self.slots.get(number)?.labels().as_bytes().to_vec();
-            number = self.overflow(LabelSet::from_canonical(&labels), now_ms);
+            let has_failures = self.schema.overflow.has_failures(&self.schema, cells);
+            number = self.overflow(
+                LabelSet::from_canonical(&labels),
+                has_failures,
+                limiter,
+                now_ms,
+            );
         }
         let slot = self.slots.get_mut(number)?;
         slot.head.state = SlotState::Active;
@@ -241,7 +247,11 @@ impl Table {
             if self.successor.is_none() && !slot.head.is_overflow {
                 limiter.release(self.schema.series(), self.schema.services(slot.labels()));
             }
+            let is_overflow = slot.head.is_overflow;
             slot.end();
+            if is_overflow {
+                self.set_claim(number, None, limiter);
+            }
         }
     }
 
@@ -250,9 +260,7 @@ impl Table {
     pub(crate) fn free_ended(&mut self, limiter: &mut Limiter) -> bool {
         let mut is_value_free = false;
         self.slots.free_ended(|slot| {
-            if slot.head.is_overflow {
-                self.overflows.remove(slot.number);
-            } else if self.schema.limits_labels() {
+            if !slot.head.is_overflow && self.schema.limits_labels() {
                 is_value_free |= limiter.labels.remove(slot.labels());
             }
         });
@@ -262,7 +270,7 @@ impl Table {
         is_value_free
     }
 
-    /// Returns the slots of a range that count against the limits on series.
+    /// Returns the slots of a range that count against the limits on series, without overflow slots.
     pub(crate) fn counted(&self, numbers: Range<u32>) -> impl Iterator<Item = Slot<'_>> {
         let slots = self
             .slots

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::LabelSetBuf;
 use telemetry::Expected;
 
-use crate::limits::{Limiter, Limits, RegistryStats};
+use crate::limits::{Counts, Limiter, Limits, RegistryStats};
 use crate::schema::Schema;
 use crate::table::{Phase, Table};
 
@@ -32,6 +32,8 @@ pub(crate) struct Tables {
     pub(crate) buffer: LabelSetBuf,
     /// Whether they belong to a registry of increments.
     pub(crate) holds_increments: bool,
+    /// The time of the last collection, or 0.
+    pub(crate) collected_ms: i64,
     /// The time of the last rotation of rejected label sets.
     rotated_ms: i64,
 }
@@ -86,6 +88,7 @@ impl Tables {
         let (index, schema) = (self.list.len(), Arc::new(schema));
         self.list
             .push(Table::new(Arc::clone(&schema), self.holds_increments));
+        self.recount_overflow();
         TableId { index, schema }
     }
 
@@ -93,6 +96,7 @@ impl Tables {
     pub(crate) fn retire(&mut self, index: usize) {
         if let Some((table, _)) = self.get_mut(index).filter(|(table, _)| table.is_live()) {
             table.phase = Phase::Retired;
+            self.recount_overflow();
         }
     }
 
@@ -113,10 +117,38 @@ impl Tables {
                 table.count_label_values(&mut self.limiter);
             }
         }
+        self.recount_overflow();
+    }
+
+    /// Sizes the reserve for the limits and the live tables, and gives the overflow slots their places
+    /// in it anew. Those that no longer fit lose their histograms, or end soon.
+    pub(crate) fn recount_overflow(&mut self) {
+        let mut shared = Counts::default();
+        for (_, table) in self.live() {
+            let of_table = table.schema.shared_overflow();
+            shared.series += of_table.series;
+            shared.entities += of_table.entities;
+        }
+        self.limiter.resize_reserve(shared);
+        self.limiter.rearranging(|limiter| {
+            let tables = self.list.iter_mut();
+            let mut evicted: Vec<_> = tables.map(|it| (it.evict_overflow(limiter), it)).collect();
+            // All names come before any histogram.
+            for (slots, table) in &mut evicted {
+                for (number, class) in slots {
+                    table.restore_claim(*number, *class, limiter);
+                }
+            }
+            for (slots, table) in evicted {
+                for (number, _) in slots {
+                    table.review_histograms(number, limiter);
+                }
+            }
+        });
     }
 
     pub(crate) fn stats(&self) -> RegistryStats {
-        let mut demand = self.limiter.active();
+        let mut demand = self.limiter.own();
         for table in &self.list {
             let rejected = table.rejected.estimate();
             demand.series += rejected * table.schema.series();

@@ -115,7 +115,7 @@ fn twenty_million_names_against_a_limit_of_ten_thousand_series() {
             };
             registry.collect(collection, &mut totals);
             assert_eq!((totals.calls, totals.count), (spans as f64, spans as f64));
-            assert!(totals.series.len() as u64 <= LIMIT + 19);
+            assert!(totals.series.len() as u64 <= LIMIT);
             let grown = resident_bytes().saturating_sub(before);
             assert!(grown < 50 * 1024 * 1024, "grew by {grown} bytes");
         }

@@ -103,6 +103,9 @@ fn collect(registry: &Registry, now_ms: i64) -> Written {
         &mut written,
     );
     written
+        .series
+        .retain(|labels, _| !labels.contains("filler"));
+    written
 }
 
 fn values(written: &Written, name: &str) -> BTreeSet<String> {
@@ -205,7 +208,7 @@ fn limit_on_values_applies_at_once_to_existing_series() {
 fn demand_is_known_while_a_limit_cuts() {
     for wanted in [100_u64, 5_000, 40_000] {
         let (registry, table) = registry(Limits {
-            max_active_entities: 50,
+            max_active_entities: 75,
             ..Limits::default()
         });
         for _ in 0..2 {
@@ -214,7 +217,8 @@ fn demand_is_known_while_a_limit_cuts() {
             }
         }
         let stats = registry.stats();
-        assert_eq!(stats.active.entities, 50);
+        // The reserve is 25, of which one is used.
+        assert_eq!(stats.active.entities, 51);
         let error = stats.demand.entities as f64 / wanted as f64 - 1.0;
         // Three times the standard error of 3.25 %.
         assert!(error.abs() < 0.1, "{} of {wanted}", stats.demand.entities);
@@ -231,6 +235,25 @@ fn shared_registry(max_active_entities: u64) -> (Registry, TableId) {
     };
     let registry = Registry::new(limits, 1);
     let table = registry.add_table(shared_schema("calls_total"));
+    (registry, table)
+}
+
+/// A limit whose reserve has room for the names of 100 services without failures.
+const HUNDRED_NAMES: u64 = 2_010;
+
+/// Takes all label sets of [`HUNDRED_NAMES`] but `room` and the reserve. [`collect`] leaves them out.
+fn fill(registry: &Registry, table: &TableId, now_ms: i64, room: u64) {
+    for number in room..HUNDRED_NAMES - HUNDRED_NAMES / 10 {
+        let name = format!("filler{number}");
+        let labels = ["service", "client", "server"].map(|label| (label, &*name));
+        push(registry, table, now_ms, &[&labels]);
+    }
+}
+
+/// Creates a registry that has room for few more label sets.
+fn nearly_full(room: u64) -> (Registry, TableId) {
+    let (registry, table) = shared_registry(HUNDRED_NAMES);
+    fill(&registry, &table, 1, room);
     (registry, table)
 }
 
@@ -260,7 +283,8 @@ fn last(written: &Written, labels: &str) -> Option<f64> {
 
 #[test]
 fn noisy_service_overflows_before_the_others_and_keeps_its_name() {
-    let (registry, table) = shared_registry(100);
+    // 100 and the reserve.
+    let (registry, table) = shared_registry(125);
     push_names(&registry, &table, 1, "noisy", 1_000);
     push_names(&registry, &table, 2, "pay", 3);
     push_names(&registry, &table, 3, "mail", 1);
@@ -279,13 +303,13 @@ fn noisy_service_overflows_before_the_others_and_keeps_its_name() {
         assert_eq!(last(&written, other), Some(1.0), "{other}");
     }
     assert_eq!(written.total(), 2_004.0);
-    assert_eq!(registry.stats().active.entities, 94);
+    assert_eq!(registry.stats().active.entities, 95);
     assert!(written.ended().is_empty());
 }
 
 #[test]
 fn new_service_at_a_full_limit_keeps_its_name() {
-    let (registry, table) = shared_registry(3);
+    let (registry, table) = nearly_full(3);
     for service in ["a", "b", "c", "d"] {
         push_names(&registry, &table, 1, service, 2);
     }
@@ -306,10 +330,10 @@ fn new_service_at_a_full_limit_keeps_its_name() {
     assert_eq!(written.total(), 9.0);
 }
 
-/// Clients can invent any number of service names, and no other limit applies to overflow series.
+/// Clients can invent any number of service names, and the reserve has room for a limited number.
 #[test]
-fn services_beyond_a_hundred_share_an_overflow_series() {
-    let (registry, table) = shared_registry(1);
+fn services_beyond_the_reserve_share_an_overflow_series() {
+    let (registry, table) = nearly_full(1);
     for service in 0..500 {
         push_names(&registry, &table, 1, &service.to_string(), 1);
     }
@@ -322,7 +346,7 @@ fn services_beyond_a_hundred_share_an_overflow_series() {
 /// Creates a registry with room for one call between services.
 fn call_registry() -> (Registry, TableId) {
     let limits = Limits {
-        max_active_entities: 1,
+        max_active_entities: HUNDRED_NAMES,
         ..Limits::default()
     };
     let registry = Registry::new(limits, 1);
@@ -333,8 +357,9 @@ fn call_registry() -> (Registry, TableId) {
         kind: MetricKind::Counter,
         sparse: false,
     }]);
-    let schema = schema.shared_by_client_and_server(["client", "server"], "type");
-    let table = registry.add_table(schema);
+    let schema = schema.shared_by_client_and_server(["client", "server"]);
+    let table = registry.add_table(schema.keeping_kind("type"));
+    fill(&registry, &table, 1, 1);
     (registry, table)
 }
 
@@ -404,10 +429,11 @@ fn overflow_series_of_calls_are_bounded() {
 /// Overflow series end when they are idle. Then other services can have one.
 #[test]
 fn overflow_series_of_a_service_ends_and_restarts() {
-    let (registry, table) = shared_registry(1);
+    let (registry, table) = nearly_full(1);
     push_names(&registry, &table, 1_000, "a", 3);
     collect(&registry, 1_000);
     push_names(&registry, &table, 50_000, "a", 1);
+    fill(&registry, &table, 50_000, 1);
     let over = "metric_overflow=true,service=a";
     assert_eq!(collect(&registry, 62_000).ended(), [over]);
     collect(&registry, 63_000);
@@ -443,7 +469,7 @@ fn series_of_a_noisy_service_move_to_the_new_table() {
 #[test]
 fn rejected_label_sets_expire_when_they_stop_arriving() {
     let (registry, table) = registry(Limits {
-        max_active_series: 1,
+        max_active_series: 2,
         ..Limits::default()
     });
     push(&registry, &table, 0, &[&[("v", "a")], &[("v", "b")]]);

@@ -384,7 +384,8 @@ fn restarted_histogram_is_empty_and_flagged_once() {
 #[test]
 fn native_histogram_counts_as_one_series_of_the_limit() {
     let limits = Limits {
-        max_active_series: 2,
+        // Half of it is the reserve.
+        max_active_series: 4,
         ..Limits::default()
     };
     let registry = Registry::new(limits, 1);

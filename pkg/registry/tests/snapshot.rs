@@ -344,15 +344,17 @@ fn series_keep_their_place_under_a_lower_limit_and_new_ones_overflow() {
 #[test]
 fn services_keep_their_overflow_series_and_their_share_of_the_limit() {
     let shared = || classic().shared_by_service("v");
+    // Half of it is the reserve, with room for three names.
     let limits = Limits {
-        max_active_entities: 2,
+        max_active_entities: 14,
         ..Limits::default()
     };
     let tenant = Tenant::new(shared(), limits);
-    tenant.push(1_000, &[("a", 1.0), ("b", 1.0), ("c", 1.0), ("d", 1.0)]);
+    let services = ["1", "2", "3", "4", "5", "a", "b", "c", "d"];
+    tenant.push(1_000, &services.map(|service| (service, 1.0)));
     tenant.collect(2_000, &[Consumer::RemoteWrite]);
     let tenant = Tenant::restored(&tenant.saved(3_000), limits, shared(), 4_000);
-    assert_eq!(counts(&tenant).entities, 2);
+    assert_eq!(counts(&tenant).entities, 7 + 2);
     tenant.push(5_000, &[("c", 1.0), ("e", 1.0)]);
     let written = tenant.collect(6_000, &[Consumer::RemoteWrite]);
     for (service, since) in [("c", 1_000), ("d", 1_000), ("e", 5_000)] {

@@ -206,7 +206,8 @@ fn label_that_no_series_has_saves_nothing() {
 #[test]
 fn survey_excludes_overflow_and_ended_label_sets_and_estimates_rejected_ones() {
     let limits = Limits {
-        max_active_entities: 10,
+        // Half of it is the reserve.
+        max_active_entities: 20,
         ..Limits::default()
     };
     let (registry, table) = registry(limits);
@@ -218,7 +219,8 @@ fn survey_excludes_overflow_and_ended_label_sets_and_estimates_rejected_ones() {
     assert_eq!(family(&survey).label_sets, 10);
     // The number is an estimate: two label sets can look like one.
     assert!((4..=5).contains(&family(&survey).rejected));
-    assert_eq!(survey.series(), registry.stats().active.series);
+    let overflow = table.schema().series();
+    assert_eq!(survey.series() + overflow, registry.stats().active.series);
     assert_eq!(registry.label_sets(&table), 10);
     registry.retire_table(&table);
     assert!(registry.survey(&[]).families.is_empty());

@@ -121,7 +121,8 @@ pub(crate) fn level(level: CountAndLimit) -> Markup {
         0 => 0.0,
         limit => level.active as f64 / limit as f64,
     };
-    let is_full = share >= 0.995;
+    // The reserve for overflow series is seldom used up, so the demand tells more than the share.
+    let is_full = share >= 0.995 || level.limit > 0 && level.demand > level.limit;
     html! {
         @if is_full { span.tag.bad { "full" } " " }
         @if level.limit > 0 {

@@ -134,7 +134,10 @@ impl Services {
             };
             let label = |name| key.labels.get(name).map(String::as_str);
             let service = label("service").or(label("service_name"));
-            let service = service.unwrap_or("(no service)");
+            let service = service.unwrap_or(match label("metric_overflow") {
+                Some(_) => "(overflow)",
+                None => "(no service)",
+            });
             let red = services.0.entry(service.to_owned()).or_default();
             match key.counter {
                 Counter::Calls => {
@@ -189,6 +192,23 @@ mod tests {
             "traces_spanmetrics_calls_total{{service=\"{service}\",span_kind=\"SPAN_KIND_{kind}\",\
              status_code=\"STATUS_CODE_{status}\"}} {value}\n"
         )
+    }
+
+    #[test]
+    fn failures_in_overflow_series_count() {
+        let overflow = |labels: &str, value: u32| {
+            format!(
+                "traces_spanmetrics_calls_total{{metric_overflow=\"true\",{labels}\
+                 status_code=\"STATUS_CODE_ERROR\"}} {value}\n"
+            )
+        };
+        let before = calls("shop", "SERVER", "UNSET", 1);
+        let named = overflow("service=\"shop\",span_kind=\"SPAN_KIND_SERVER\",", 3);
+        let after = calls("shop", "SERVER", "UNSET", 2) + &named + &overflow("", 5);
+        let Services(services) = Services::between(&scrape(&before), &scrape(&after));
+        let counts =
+            ["shop", "(overflow)"].map(|name| (services[name].calls, services[name].errors));
+        assert_eq!(counts, [(4.0, 3.0), (5.0, 5.0)]);
     }
 
     fn scrape(text: &str) -> Scrape {

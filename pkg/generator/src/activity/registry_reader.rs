@@ -19,6 +19,8 @@ const MAX_SERVICES: usize = 2_000;
 const MAX_EDGES: usize = 10_000;
 /// The most endpoints, and the most instances, of a service.
 const MAX_ENDPOINTS: usize = 1_000;
+/// Stands for the service or the endpoint that an overflow series does not name.
+const OVERFLOW: &str = "(overflow)";
 
 /// The requests of each edge, by client and server, then by connection type.
 type Edges = HashMap<(String, String), HashMap<String, Requests>>;
@@ -82,6 +84,12 @@ fn add_durations(requests: &mut Requests, row: &Increase<'_>, histogram: usize, 
         requests.durations.add(bound / per_second, count);
     }
     requests.durations.add_sum(row.sum(histogram) / per_second);
+}
+
+/// Returns the name of a service or an endpoint from its label.
+fn name_in<'a>(row: &Increase<'a>, label: &str) -> &'a str {
+    let missing = if row.is_overflow { OVERFLOW } else { "" };
+    row.labels.get(label).unwrap_or(missing)
 }
 
 /// Returns whether spans of a kind are requests that their service handled. Without the label
@@ -207,15 +215,12 @@ impl Reader<'_> {
         let mut endpoints: HashMap<(String, String), Requests> = HashMap::new();
         let (registry, since, now_ms) = (self.registry, self.since, self.now_ms);
         registry.increases(table, since, now_ms, |row| {
-            if row.is_overflow {
-                return;
-            }
             self.include_start(&row);
-            let name = row.labels.get(&names.service_label).unwrap_or_default();
+            let name = name_in(&row, &names.service_label);
             let kind = row.labels.get("span_kind");
             let requests = columns.requests(&row);
             if let Some(detail) = detail.as_deref_mut().filter(|detail| detail.name == name) {
-                let endpoint = row.labels.get(&names.span_name_label).unwrap_or_default();
+                let endpoint = name_in(&row, &names.span_name_label);
                 let key = (endpoint.to_owned(), kind.unwrap_or_default().to_owned());
                 if endpoints.len() < MAX_ENDPOINTS || endpoints.contains_key(&key) {
                     endpoints.entry(key).or_default().merge(&requests);
@@ -251,14 +256,12 @@ impl Reader<'_> {
         let client_seconds = place(schema, "_request_client_seconds");
         let (registry, since, now_ms) = (self.registry, self.since, self.now_ms);
         registry.increases(table, since, now_ms, |row| {
-            let label = |name| row.labels.get(name).unwrap_or_default();
-            let (client, server) = (label("client"), label("server"));
+            let (client, server) = (name_in(&row, "client"), name_in(&row, "server"));
             if client.is_empty() || server.is_empty() {
-                // An overflow series without both names.
                 return;
             }
             self.include_start(&row);
-            let connection_type = label("connection_type");
+            let connection_type = row.labels.get("connection_type").unwrap_or_default();
             let count = |place: Option<usize>| place.map_or(0.0, |place| row.count(place));
             let mut requests = Requests {
                 per_second: count(total),

@@ -27,10 +27,15 @@ struct Tenant {
 
 impl Tenant {
     fn new(memory: ActivityMemory) -> Self {
-        let config = TenantConfig {
+        Self::with_limit(memory, 0)
+    }
+
+    fn with_limit(memory: ActivityMemory, max_active_series: u64) -> Self {
+        let mut config = TenantConfig {
             processors: Processors::from_iter([Processor::SpanMetrics, Processor::ServiceGraphs]),
             ..TenantConfig::default()
         };
+        config.registry.max_active_series = max_active_series;
         let clock = Clock::manual(NOW);
         Self {
             instance: instance(&Dependencies {
@@ -217,4 +222,25 @@ fn reports_of_nodes_add_up() {
         (sum.per_second, sum.p95_seconds),
         (2.0 * single.per_second, single.p95_seconds)
     );
+}
+
+#[test]
+fn service_that_fails_at_the_limit_shows_as_failing() {
+    // With 100 series the reserve has room for all names. With 8 it has none.
+    for (limit, name) in [(100, "bank"), (8, "(overflow)")] {
+        let mut tenant = Tenant::with_limit(ActivityMemory::new(1 << 20), limit);
+        tenant.call_for_a_minute(15, 0);
+        tenant.call_for_a_minute(15, 15);
+        tenant.call_for_a_minute(15, 15);
+        let report = tenant.instance.activity(Some(name));
+        let requests = &service(&report, name).requests;
+        assert!(requests.per_second >= 1.0, "{limit}");
+        assert_eq!(requests.errors_per_second, requests.per_second, "{limit}");
+        assert!(requests.durations.quantile(0.95).is_some(), "{limit}");
+        let edge = report.edges.iter().find(|edge| edge.server == name);
+        assert!(edge.unwrap().requests.errors_per_second >= 1.0, "{limit}");
+        let endpoints = report.detail.unwrap().endpoints;
+        let overflow = endpoints.iter().find(|it| it.name == "(overflow)");
+        assert!(overflow.unwrap().requests.errors_per_second >= 1.0);
+    }
 }

@@ -202,7 +202,7 @@ fn the_other_side_can_arrive_before_the_inspection_starts_or_after_it_stops_to_r
 
 #[test]
 fn series_beyond_the_limit_of_the_tenant_are_noticed() {
-    let tenant = Tenant::new(|config| config.registry.max_active_series = 30);
+    let tenant = Tenant::new(|config| config.registry.max_active_series = 60);
     let spans: Vec<_> = (1..=40)
         .map(|id| {
             span(

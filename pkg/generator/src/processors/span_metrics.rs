@@ -91,7 +91,10 @@ impl SpanMetrics {
             metrics.latency.then(|| duration_metric(config)),
             metrics.size.then(|| size_metric(config)),
         ];
-        let schema = dimensions.schema(enabled.into_iter().flatten());
+        let mut schema = dimensions.schema(enabled.into_iter().flatten());
+        if calls.is_some() {
+            schema = schema.counted_elsewhere();
+        }
         let sanitization = config.registry.span_name_sanitization;
         Some(Self {
             filter: SpanFilter::new(&settings.filter_policies, wanted),

@@ -92,7 +92,7 @@ fn configs() -> Vec<(&'static str, TenantConfig)> {
         .service_graphs
         .enable_messaging_system_latency_histogram = true;
     let mut limited = config();
-    limited.registry.max_active_series = 60;
+    limited.registry.max_active_series = 120;
     let mut full = config();
     full.service_graphs.max_items = 2;
     full.service_graphs.enable_unpaired_metrics = true;
@@ -386,7 +386,7 @@ fn the_clause_that_decides_and_the_limits_that_are_reached_are_named() {
     );
     let mut limited = config();
     limited.processors = Processors::from([Processor::SpanMetricsCount]);
-    limited.registry.max_active_series = 3;
+    limited.registry.max_active_series = 6;
     let reached_limits = findings(&explained(&limited, &bytes), "limit");
     let reached = "limit of active series: reached: the span is counted in an overflow series";
     assert_eq!(reached_limits, [vec![], vec![], vec![reached.to_owned()]]);

@@ -19,6 +19,7 @@ use tower::ServiceExt;
 use crate::harness::{Harness, MILLISECOND, NOW, SECOND, attributes, request, text};
 
 mod name_sanitization;
+mod overflow_series;
 mod rejected_spans;
 mod scrape_endpoint;
 
@@ -27,6 +28,12 @@ fn span_metrics() -> TenantConfig {
         processors: Processors::from_iter([Processor::SpanMetrics]),
         ..TenantConfig::default()
     }
+}
+
+/// Returns the labels of the overflow series for the default span of a service.
+fn overflow(service: &str) -> String {
+    let rest = "span_kind=\"SPAN_KIND_SERVER\",status_code=\"STATUS_CODE_UNSET\"";
+    format!("{{metric_overflow=\"true\",service=\"{service}\",{rest}}}")
 }
 
 impl Harness {
@@ -360,15 +367,15 @@ async fn different_lists_are_different_series() {
 #[tokio::test]
 async fn service_with_the_most_series_overflows_first() {
     let mut config = span_metrics();
-    // A label set has a counter, a histogram with 17 series, and another counter.
-    config.registry.max_active_series = 10 * 19;
+    // A label set has a counter, a histogram with 17 series, and another counter. The reserve is 100.
+    config.registry.max_active_series = 10 * 19 + 100;
     let harness = Harness::new(config);
     let names = (0..50).map(|number| span(&format!("noisy {number}"), &[]));
     harness.push_spans(&[("service.name", "noisy")], names.collect());
     harness.push_spans(SHOP, vec![span("pay", &[])]);
     let calls = harness.calls().await;
     assert_eq!(calls[&labels("", "pay", "")], 1.0);
-    assert_eq!(calls["{metric_overflow=\"true\",service=\"noisy\"}"], 41.0);
+    assert_eq!(calls[&overflow("noisy")], 41.0);
     assert_eq!(calls.len(), 11);
 }
 

@@ -84,8 +84,8 @@ fn overview_has_received_and_discarded_spans() {
         processors: Processors::from([Processor::SpanMetricsCount]),
         ..TenantConfig::tempo()
     };
-    // The last free place is reserved for another service.
-    config.registry.max_active_series = 4;
+    // Half is the reserve, and the last free place is kept for another service.
+    config.registry.max_active_series = 8;
     let harness = Harness::new(config);
     assert!(harness.generator.overview(&acme()).is_none());
     let spans: Vec<_> = (0..5).map(|trace| span(trace, SERVER, NOW)).collect();
@@ -93,13 +93,13 @@ fn overview_has_received_and_discarded_spans() {
     harness.push_of(&[("service.name", "shop")], [spans, vec![old]].concat());
     harness.clock.set(NOW + 2 * SECOND);
     let overview = harness.generator.overview(&acme()).unwrap();
-    assert_eq!(overview.registry.active.series, 3);
+    assert_eq!(overview.registry.active.series, 3 + 1);
     assert_eq!(overview.registry.demand.series, 5);
     assert_eq!((overview.spans, overview.spans_overflowed), (6, 2));
     assert_eq!(overview.rate.spans, 3.0);
     assert_eq!(overview.rate.bytes, overview.bytes as f64 / 2.0);
     let limits = Limits {
-        max_active_series: 4,
+        max_active_series: 8,
         ..Limits::default()
     };
     assert_eq!(overview.limits, limits);

@@ -1,13 +1,14 @@
 //! The part of a lane that belongs to one table: a row of changes for each label set that got spans
 //! since the last merge. Every span passes through [`LaneTable::add`].
 
+use hashbrown::HashTable;
 use model::Exemplar;
 use prefetch_index::prefetch_index;
 use telemetry::{Expected, broken_invariant};
 
-use super::key_table::KeyTable;
+use super::key_table::{self, KeyTable};
 use crate::allocation_size::padded_capacity;
-use crate::exemplars::{Exemplars, NONE, SAMPLED};
+use crate::exemplars::{Entry, Exemplars, NONE, SAMPLED};
 use crate::limits::Limiter;
 use crate::native_histogram::{BucketPages, NO_PAGES};
 use crate::schema::{MetricKind, NativeColumn, Schema};
@@ -49,7 +50,7 @@ pub(crate) struct LaneTable {
     /// The buckets of each row. Rows after the last one with buckets are left out.
     bucket_heads: Vec<u32>,
     /// The overflow slots that have a row, each with that row.
-    overflow_rows: Vec<(u32, u32)>,
+    overflow_rows: HashTable<(u32, u32)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +63,16 @@ struct RowHead {
 }
 
 impl LaneTable {
+    /// Estimates the memory that a lane needs for a table, if all its label sets get spans.
+    pub(crate) fn most_bytes(table: &Table) -> usize {
+        let cells = table.schema.width() * (size_of::<f64>() + size_of::<u32>());
+        let row = size_of::<RowHead>() + cells + 2 * size_of::<Entry>();
+        // On average, two thirds of the entries of a key table are used.
+        let key = size_of::<key_table::Entry>() * 3 / 2;
+        let label_sets = table.slots.label_sets();
+        label_sets.min(MERGE_ROWS) * row + label_sets * key
+    }
+
     /// Returns the number of rows.
     pub(crate) fn len(&self) -> usize {
         self.heads.len()
@@ -135,12 +146,14 @@ impl LaneTable {
 
     /// Returns the row of an overflow slot, and adds it if the lane has none yet.
     pub(crate) fn overflow_row(&mut self, slot: u32, width: usize) -> u32 {
-        let mut rows = self.overflow_rows.iter();
-        if let Some((_, row)) = rows.find(|(other, _)| *other == slot) {
+        // Fibonacci hashing, which spreads small numbers over all bits.
+        let hash = |slot: u32| u64::from(slot).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        if let Some((_, row)) = self.overflow_rows.find(hash(slot), |it| it.0 == slot) {
             return *row;
         }
         let row = self.open_row(slot, width);
-        self.overflow_rows.push((slot, row));
+        self.overflow_rows
+            .insert_unique(hash(slot), (slot, row), |it| hash(it.0));
         row
     }
 

@@ -65,16 +65,18 @@ impl LabelLimiter {
         self.max == 0
     }
 
-    /// Replaces the values over the limit in a new label set. Returns `None` if there are none.
+    /// Replaces the values over the limit in a new label set, except in labels for which `is_kept`
+    /// returns `true`. Returns `None` if there are none.
     pub(crate) fn limit<'b>(
         &mut self,
         labels: LabelSet<'_>,
+        is_kept: impl Fn(&str, &str) -> bool,
         limited: &'b mut LabelSetBuf,
     ) -> Option<LabelSet<'b>> {
         let mut is_limited = false;
         limited.clear();
         for (name, value) in labels {
-            let is_rejected = self.is_rejected(name, value);
+            let is_rejected = !is_kept(name, value) && self.is_rejected(name, value);
             is_limited |= is_rejected;
             limited.push(name, if is_rejected { LABEL_OVERFLOW } else { value });
         }

@@ -7,15 +7,18 @@ use crate::binary_format::RestoreError;
 use crate::exemplars::SAMPLED;
 use crate::limits::Limiter;
 use crate::native_histogram::{Histogram, NO_PAGES};
-use crate::schema::{NativeColumn, Schema};
+use crate::schema::{NativeColumn, Schema, cells_at};
 use crate::slots::{Slot, SlotState};
 use crate::table::Table;
 
-/// Marks the overflow slot that services share.
+/// Marks an overflow slot without further labels.
 const OVERFLOW: u8 = 1;
-/// Marks the overflow slot of one service. Versions of spanmill that do not know this flag read it
+/// Marks an overflow slot with further labels. Versions of spanmill that do not know this flag read it
 /// as an ordinary label set.
 const SERVICE_OVERFLOW: u8 = 2;
+/// Marks an overflow slot without histograms. They are saved as empty, so that a version of spanmill
+/// that does not know this flag does not report all their observations at once.
+const NO_HISTOGRAMS: u8 = 4;
 
 const COLLECTED: u8 = 1;
 const RESTART: u8 = 2;
@@ -46,20 +49,30 @@ impl Times {
 /// Appends a slot.
 pub(super) fn put_slot(out: &mut Vec<u8>, schema: &Schema, slot: Slot<'_>, times: Times) {
     let (head, labels) = (slot.head, slot.labels());
-    out.push(match (head.is_overflow, labels.iter().count()) {
+    let kind = match (head.is_overflow, labels.iter().count()) {
         (false, _) => 0,
         (true, 1) => OVERFLOW,
         (true, _) => SERVICE_OVERFLOW,
-    });
+    };
+    out.push(
+        kind | if head.omits_histograms {
+            NO_HISTOGRAMS
+        } else {
+            0
+        },
+    );
     out.push(head.collected);
     times.put(out, head.started_ms);
     times.put(out, head.updated_ms);
     put_bytes(out, labels.as_bytes());
-    for cell in slot.row() {
-        put_number(out, *cell);
+    for column in schema.columns() {
+        for cell in cells_at(slot.row(), &column.cells) {
+            put_number(out, if head.omits(column) { 0.0 } else { *cell });
+        }
     }
     for native in schema.natives() {
         let (state, buckets) = slot.native(native);
+        let buckets = buckets.filter(|_| !head.omits_histograms);
         out.push(
             if state.is_collected { COLLECTED } else { 0 }
                 | if state.is_restart { RESTART } else { 0 },
@@ -92,12 +105,13 @@ pub(super) fn read_slot(
     limiter: &mut Limiter,
     times: Times,
 ) -> Result<(), RestoreError> {
-    let is_overflow = fields.byte()? & (OVERFLOW | SERVICE_OVERFLOW) != 0;
+    let flags = fields.byte()?;
+    let is_overflow = flags & (OVERFLOW | SERVICE_OVERFLOW) != 0;
     let collected = fields.byte()?;
     let started_ms = times.read(fields)?;
     let updated_ms = times.read(fields)?;
     let labels = LabelSet::from_canonical(fields.bytes()?);
-    let number = table.readmit(labels, is_overflow, limiter);
+    let number = table.readmit(labels, is_overflow, flags & NO_HISTOGRAMS != 0, limiter);
     let slot = number.and_then(|number| table.slots.get_mut(number));
     let slot = slot.ok_or(RestoreError::damaged("a label set occurs twice"))?;
     slot.head.state = SlotState::Active;

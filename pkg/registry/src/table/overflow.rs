@@ -1,132 +1,331 @@
-//! Overflow series: they hold the counts of label sets over the limits. They keep the names of
-//! services, so that the totals of each service stay correct and its calls stay visible.
+//! Overflow slots: they hold the counts of label sets over the limits, within the reserve. They always
+//! keep the status. While there is room, they also keep the names of services, and histograms.
 
+use std::collections::{BTreeMap, HashMap};
 use std::slice;
 
 use model::{LabelSet, LabelSetBuf};
 use telemetry::Expected;
 
-use crate::fingerprint::{hash_label, hash_labels};
-use crate::limits::ServiceKeys;
-use crate::schema::Schema;
-use crate::slots::Slots;
+use super::{END_SOON_MS, Table};
+use crate::limits::{Claim, Class, Limiter, ServiceKeys};
+use crate::slots::SlotState;
 
 /// The label of overflow series.
 const OVERFLOW_LABEL: &str = "metric_overflow";
 
-/// The maximum number of overflow slots of a table that name services. All other label sets share
-/// one. There has to be a maximum because overflow slots do not count against the limits and a
-/// client can invent any number of service names.
-const MAX_NAMED: usize = 100;
-
-/// The maximum number of labels that an overflow slot keeps.
-const MAX_KEPT: usize = 3;
-
-/// The overflow slots of a table.
+/// The overflow slots of a table that are in use.
 #[derive(Debug, Default)]
 pub(crate) struct OverflowSlots {
-    /// Those that name services.
-    named: Vec<NamedSlot>,
+    /// What each one takes of the reserve, and the two services of a call, by the number of the slot.
+    claims: BTreeMap<u32, (Claim, Option<[u64; 2]>)>,
+    /// For each client and each server, the number of slots that name it together with the other side.
+    calls: HashMap<u64, u64>,
     /// A buffer for the label set of a slot.
     buffer: LabelSetBuf,
 }
 
-/// An overflow slot that names services, with the hashes of its labels, and 0 in unused places.
-#[derive(Debug)]
-struct NamedSlot {
-    number: u32,
-    labels: [u64; MAX_KEPT],
-}
-
-impl OverflowSlots {
-    /// Returns the overflow slot for a label set. It names the services of the label set. If there
-    /// are too many such slots, it names only the service that has more of them, or none.
-    pub(crate) fn slot_for(
+impl Table {
+    /// Returns the overflow slot for a label set. It names the services of the label set. If there is
+    /// no room for that, it names only the service of a call that has more slots, or none.
+    pub(crate) fn overflow(
         &mut self,
-        slots: &mut Slots,
-        schema: &Schema,
         labels: LabelSet<'_>,
+        has_failures: bool,
+        limiter: &mut Limiter,
         now_ms: i64,
     ) -> u32 {
-        let busier = match (schema.service_labels(), schema.services(labels)) {
-            ([client, server], [Some(of_client), Some(of_server)]) => {
-                let is_client = self.with_label(of_client) >= self.with_label(of_server);
-                slice::from_ref(if is_client { client } else { server })
-            }
-            _ => &[],
-        };
-        let mut buffer = std::mem::take(&mut self.buffer);
-        let mut candidates = [schema.overflow_labels(), busier, &[]].into_iter();
-        let number = candidates.find_map(|kept| {
+        let mut buffer = std::mem::take(&mut self.overflows.buffer);
+        let number = (0..3).find_map(|attempt| {
+            let rule = &self.schema.overflow;
+            let (services, kind) = match attempt {
+                0 => (rule.services.as_slice(), rule.kind.as_ref()),
+                1 => (slice::from_ref(self.busier_side(labels)?), None),
+                _ => (&[][..], None),
+            };
             buffer.clear();
-            buffer.push(OVERFLOW_LABEL, "true");
-            for name in kept {
+            for name in services.iter().chain(kind) {
                 buffer.push(name, labels.get(name).unwrap_or(""));
             }
-            self.find_or_add(slots, schema, buffer.finish(), now_ms)
+            // Last, so that they win if settings give another label the same name.
+            for (name, value) in rule
+                .status(labels)
+                .into_iter()
+                .chain([(OVERFLOW_LABEL, "true")])
+            {
+                buffer.push(name, value);
+            }
+            self.admit_overflow(buffer.finish(), has_failures, limiter, now_ms)
         });
-        self.buffer = buffer;
-        // The last candidate always has a slot.
+        self.overflows.buffer = buffer;
+        // The last attempt is a shared slot, for which there is always room.
         number.expected().unwrap_or_default()
     }
 
-    fn find_or_add(
+    /// Returns the slot for an overflow slot of a restored or replaced table. It has no place in the
+    /// reserve until the next [`Tables::recount_overflow`](crate::tables::Tables::recount_overflow).
+    pub(crate) fn readmit_overflow(
         &mut self,
-        slots: &mut Slots,
-        schema: &Schema,
         labels: LabelSet<'_>,
+        omits_histograms: bool,
+        limiter: &mut Limiter,
+        now_ms: i64,
+    ) -> u32 {
+        let (hash, known) = self.find(labels);
+        if let Some(number) = known.filter(|number| !self.slots.is_ended(*number)) {
+            return number;
+        }
+        let number = self.open(hash, labels, known, limiter, now_ms);
+        self.set_omits_histograms(number, omits_histograms);
+        self.claim(number, Class::Excess, limiter);
+        number
+    }
+
+    /// Returns the slot for the labels of an overflow series, and creates it if there is room.
+    fn admit_overflow(
+        &mut self,
+        labels: LabelSet<'_>,
+        has_failures: bool,
+        limiter: &mut Limiter,
         now_ms: i64,
     ) -> Option<u32> {
-        let hash = hash_labels(labels.as_bytes());
-        if let Some(number) = slots.find(hash, labels).map(|slot| slot.number) {
-            // Spans can have an attribute with the name of the overflow label and no other label.
-            // Then this is their slot, which counts against the limits.
-            slots.revive(number, now_ms);
-            return Some(number);
+        let (hash, known) = self.find(labels);
+        // Spans can have just the labels of an overflow series. Their slot has no claim.
+        let in_use = known.filter(|number| !self.slots.is_ended(*number));
+        if in_use.is_some_and(|number| self.overflows.class(number) != Some(Class::Excess)) {
+            return in_use;
         }
-        let mut services = schema.services(labels);
-        for (key, name) in services.iter_mut().zip(schema.service_labels()) {
-            *key = key.filter(|_| labels.get(name).is_some());
+        let class = self.class_of(labels, has_failures);
+        // Neither service of a call may be in more slots than are free, so that a service with many
+        // calls leaves room for those of others.
+        let call = self.call(labels).into_iter().flatten();
+        let taken = call.map(|service| self.overflows.calls_of(service)).max();
+        if self.free_overflow_slots(class, limiter) <= taken.unwrap_or(0) {
+            return None;
         }
-        let number = self
-            .has_room(services)
-            .then(|| slots.add(hash, labels, true, now_ms))?;
-        self.insert(labels, number);
+        if let Some(number) = in_use {
+            self.claim(number, class, limiter);
+            self.review_histograms(number, limiter);
+            return in_use;
+        }
+        let number = self.open(hash, labels, known, limiter, now_ms);
+        self.set_omits_histograms(number, true);
+        self.claim(number, class, limiter);
+        self.offer_histograms(number, limiter);
         Some(number)
     }
 
-    /// Records a new overflow slot.
-    pub(crate) fn insert(&mut self, labels: LabelSet<'_>, number: u32) {
-        let kept = labels.iter().filter(|(name, _)| *name != OVERFLOW_LABEL);
-        let mut keys = kept.map(|(name, value)| hash_label(name, value));
-        let labels = std::array::from_fn(|_| keys.next().unwrap_or(0));
-        if labels != [0; MAX_KEPT] {
-            self.named.push(NamedSlot { number, labels });
+    /// Starts an overflow slot. `ended` is the slot that the label set had, if it is not freed yet.
+    fn open(
+        &mut self,
+        hash: u64,
+        labels: LabelSet<'_>,
+        ended: Option<u32>,
+        limiter: &mut Limiter,
+        now_ms: i64,
+    ) -> u32 {
+        let Some(number) = ended else {
+            return self.slots.add(hash, labels, true, now_ms);
+        };
+        self.slots.revive(number, now_ms);
+        if let Some(slot) = self.slots.get_mut(number)
+            && !std::mem::replace(&mut slot.head.is_overflow, true)
+            && self.schema.limits_labels()
+        {
+            limiter.labels.remove(labels);
+        }
+        number
+    }
+
+    /// Takes all overflow slots out of the reserve, and returns their former classes.
+    pub(crate) fn evict_overflow(&mut self, limiter: &mut Limiter) -> Vec<(u32, Class)> {
+        let claims = self.overflows.claims.iter();
+        let classes: Vec<_> = claims.map(|(slot, of)| (*slot, of.0.class)).collect();
+        for (number, _) in &classes {
+            self.claim(*number, Class::Excess, limiter);
+        }
+        classes
+    }
+
+    /// Gives an evicted slot its place back, if it fits and new counts can still have its labels.
+    pub(crate) fn restore_claim(&mut self, number: u32, former: Class, limiter: &mut Limiter) {
+        let Some(slot) = self.slots.get(number).filter(|_| self.is_live()) else {
+            return;
+        };
+        let has_failures = self.schema.overflow.has_failures(&self.schema, slot.row());
+        let class = self.class_of(slot.labels(), has_failures || former == Class::Failure);
+        if self.free_overflow_slots(class, limiter) > 0 {
+            let claim = Claim {
+                histograms: 0,
+                ..self.claim_of(number, class)
+            };
+            self.set_claim(number, Some(claim), limiter);
         }
     }
 
-    pub(crate) fn remove(&mut self, number: u32) {
-        self.named.retain(|slot| slot.number != number);
-    }
-
-    /// Returns the number of slots with a label.
-    fn with_label(&self, key: u64) -> usize {
-        let slots = self.named.iter();
-        slots.filter(|slot| slot.labels.contains(&key)).count()
-    }
-
-    /// Returns whether there can be one more slot that names these services.
-    ///
-    /// A slot for a call names two. Neither may be in more slots than are free, so that a service
-    /// with many calls leaves room for those of others.
-    fn has_room(&self, services: ServiceKeys) -> bool {
-        let free = MAX_NAMED.saturating_sub(self.named.len());
-        match services {
-            [None, None] => true,
-            [Some(client), Some(server)] => {
-                self.with_label(client) < free && self.with_label(server) < free
+    /// Ends the histograms of an overflow slot, if their room is needed for the names of services.
+    pub(crate) fn review_histograms(&mut self, number: u32, limiter: &mut Limiter) {
+        let Some((claim, _)) = self.overflows.claims.get(&number).copied() else {
+            return;
+        };
+        if claim.class == Class::Excess || self.omits_histograms(number) {
+            return;
+        }
+        let bare = Claim {
+            histograms: 0,
+            ..claim
+        };
+        limiter.rearranging(|limiter| {
+            self.set_claim(number, Some(bare), limiter);
+            if limiter.has_room_for_histograms(self.schema.optional_series(), true) {
+                self.claim(number, claim.class, limiter);
+            } else {
+                self.set_omits_histograms(number, true);
             }
-            _ => free > 0,
+        });
+    }
+
+    /// Starts the histograms of an overflow slot from 0, if it has none and there is room.
+    pub(crate) fn offer_histograms(&mut self, number: u32, limiter: &mut Limiter) {
+        let class = self.overflows.class(number);
+        if let Some(class) = class.filter(|class| *class != Class::Excess)
+            && self.omits_histograms(number)
+            && limiter.has_room_for_histograms(self.schema.optional_series(), false)
+            && let Some(mut slot) = self.slots.get_mut(number)
+        {
+            slot.head.omits_histograms = false;
+            slot.clear_histograms(&self.schema);
+            self.claim(number, class, limiter);
         }
+    }
+
+    /// Lets an excess slot end after its last values have been collected.
+    pub(crate) fn end_soon_if_excess(&mut self, number: u32) {
+        if self.overflows.class(number) == Some(Class::Excess)
+            && let Some(slot) = self.slots.get_mut(number)
+            && slot.head.state == SlotState::Active
+            && slot.head.updated_ms > END_SOON_MS + 1
+        {
+            slot.head.updated_ms = END_SOON_MS;
+        }
+    }
+
+    /// Removes all overflow slots from the limits, because they move to another table.
+    pub(crate) fn move_out_overflow(&mut self, limiter: &mut Limiter) {
+        for (claim, _) in std::mem::take(&mut self.overflows).claims.into_values() {
+            limiter.move_out_overflow(claim);
+        }
+    }
+
+    /// Counts a slot in the reserve, as it is now.
+    fn claim(&mut self, number: u32, class: Class, limiter: &mut Limiter) {
+        self.set_claim(number, Some(self.claim_of(number, class)), limiter);
+    }
+
+    fn claim_of(&self, number: u32, class: Class) -> Claim {
+        let optional = self.schema.optional_series();
+        Claim {
+            class,
+            essential: self.schema.series() - optional,
+            histograms: if self.omits_histograms(number) {
+                0
+            } else {
+                optional
+            },
+        }
+    }
+
+    /// Replaces the claim of a slot.
+    pub(super) fn set_claim(&mut self, number: u32, claim: Option<Claim>, limiter: &mut Limiter) {
+        let before = self.overflows.remove(number);
+        limiter.change_overflow(before, claim);
+        if let Some(claim) = claim {
+            let slot = self.slots.get(number);
+            let slot = slot.filter(|_| claim.class != Class::Excess);
+            let call = slot.and_then(|slot| self.call(slot.labels()));
+            self.overflows.insert(number, claim, call);
+        }
+    }
+
+    /// Returns the class for the labels of an overflow series. They are in excess if the schema does not lead
+    /// to them, as those of versions that did not keep the status.
+    fn class_of(&self, labels: LabelSet<'_>, has_failures: bool) -> Class {
+        let rule = &self.schema.overflow;
+        let is_name = |name: &str| rule.services.iter().chain(&rule.kind).any(|it| it == name);
+        let status = rule.status(labels);
+        let mut further = labels
+            .iter()
+            .filter(|label| label.0 != OVERFLOW_LABEL && Some(*label) != status)
+            .peekable();
+        let is_shared = further.peek().is_none();
+        let has_status = status.is_none_or(|(name, value)| labels.get(name).unwrap_or("") == value);
+        if !has_status || !further.all(|(name, _)| is_name(name)) {
+            Class::Excess
+        } else if is_shared {
+            Class::Shared
+        } else if has_failures || rule.has_failure_status(labels) {
+            Class::Failure
+        } else {
+            Class::Other
+        }
+    }
+
+    fn free_overflow_slots(&self, class: Class, limiter: &Limiter) -> u64 {
+        let essential = self.schema.series() - self.schema.optional_series();
+        limiter.reserve().free_slots(class, essential)
+    }
+
+    /// Returns the keys of client and server, if the labels name both.
+    fn call(&self, labels: LabelSet<'_>) -> Option<[u64; 2]> {
+        let names = &self.schema.overflow.services;
+        let has_both = names.len() == 2 && names.iter().all(|name| labels.get(name).is_some());
+        let [client, server]: ServiceKeys = has_both.then(|| self.schema.services(labels))?;
+        Some([client?, server?])
+    }
+
+    /// Returns the label of the side of a call that is in more slots.
+    fn busier_side(&self, labels: LabelSet<'_>) -> Option<&String> {
+        let [client, server] = self.call(labels)?.map(|key| self.overflows.calls_of(key));
+        let side = usize::from(client < server);
+        self.schema.overflow.services.get(side)
+    }
+
+    fn omits_histograms(&self, number: u32) -> bool {
+        let slot = self.slots.get(number);
+        slot.is_some_and(|slot| slot.head.omits_histograms)
+    }
+
+    fn set_omits_histograms(&mut self, number: u32, omits: bool) {
+        if let Some(slot) = self.slots.get_mut(number) {
+            slot.head.omits_histograms = omits;
+        }
+    }
+}
+
+impl OverflowSlots {
+    fn class(&self, number: u32) -> Option<Class> {
+        Some(self.claims.get(&number)?.0.class)
+    }
+
+    fn calls_of(&self, service: u64) -> u64 {
+        self.calls.get(&service).copied().unwrap_or(0)
+    }
+
+    fn insert(&mut self, number: u32, claim: Claim, call: Option<[u64; 2]>) {
+        self.claims.insert(number, (claim, call));
+        for service in call.into_iter().flatten() {
+            *self.calls.entry(service).or_default() += 1;
+        }
+    }
+
+    fn remove(&mut self, number: u32) -> Option<Claim> {
+        let (claim, call) = self.claims.remove(&number)?;
+        for service in call.into_iter().flatten() {
+            match self.calls_of(service) {
+                0 | 1 => self.calls.remove(&service),
+                count => self.calls.insert(service, count - 1),
+            };
+        }
+        Some(claim)
     }
 }

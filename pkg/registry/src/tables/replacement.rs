@@ -41,21 +41,27 @@ impl Tables {
                 limiter.readmit(schema.series(), schema.services(slot.labels()));
             }
         }
+        self.recount_overflow();
         TableId { index, schema }
     }
 
     /// Retires a table, and moves its counts to a new one.
     pub(crate) fn replace(&mut self, index: usize, schema: Schema, now_ms: i64) -> TableId {
-        let next = self.add(schema);
+        // Retired first, so that the reserve never has to hold the shared slots of both tables.
         self.retire(index);
+        let next = self.add(schema);
+        self.limiter.start_move();
         if let Some((table, limiter)) = self.get_mut(index) {
             // All label sets are removed from the limits before the first one is added again.
             // Otherwise some could lose their place.
             remove_from_limits(table, limiter);
+            table.move_out_overflow(limiter);
             table.successor = Some(next.index);
             let numbers = 0..table.slots.len();
             self.move_counts(index, numbers, now_ms);
         }
+        self.limiter.finish_move();
+        self.recount_overflow();
         next
     }
 
@@ -135,9 +141,11 @@ fn move_slot(
 ) {
     let old = slot.head;
     let number = match old.is_overflow {
-        true => next.overflow(slot.labels(), now_ms),
+        true => next.readmit_overflow(slot.labels(), old.omits_histograms, limiter, now_ms),
         false => {
-            match limiter.without_shares(|limiter| next.resolve(slot.labels(), limiter, now_ms)) {
+            let resolve =
+                |limiter: &mut Limiter| next.resolve(slot.labels(), false, limiter, now_ms);
+            match limiter.without_shares(resolve) {
                 Resolved::Slot(number) => number,
                 // No receiver has seen this series yet, so it can be counted in the overflow series.
                 Resolved::Overflow(number) if old.collected == 0 => number,

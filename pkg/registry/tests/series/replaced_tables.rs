@@ -150,7 +150,7 @@ fn label_set_that_does_not_fit_into_the_new_table_ends_with_its_total() {
     for gone in ["calls_total{v=b}", "latency_bucket{v=b,le=0.5}"] {
         assert!(written.series[gone][0].is_stale(), "{gone}");
     }
-    assert_eq!(registry.stats().active.series, 9);
+    assert_eq!(registry.stats().active.series, 9 + 2);
     assert!(
         !collect(&registry, 6)
             .series

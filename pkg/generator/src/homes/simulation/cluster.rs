@@ -28,7 +28,7 @@ pub(super) const TICK_MS: u64 = 100;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Options {
     pub(super) bug: Option<Bug>,
-    /// The `max_active_series` of the tenants; 0 for none.
+    /// The limit on the series of a tenant, without overflow series; 0 for none.
     pub(super) series_limit: u64,
     pub(super) has_scraper: bool,
 }

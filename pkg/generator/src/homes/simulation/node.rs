@@ -113,7 +113,8 @@ impl Node {
             ..TenantConfig::default()
         };
         config.registry.collection_interval = Duration::from_millis(COLLECTION_INTERVAL_MS);
-        config.registry.max_active_series = series_limit;
+        // Half of a small limit is the reserve for overflow series.
+        config.registry.max_active_series = 2 * series_limit;
         let dependencies = Dependencies {
             overrides: Overrides::fixed(config),
             remote_write: None,

@@ -6,7 +6,7 @@ use super::Bug;
 use super::cluster::{Cluster, Options, TICK_MS};
 use super::node::{COLLECTION_INTERVAL_MS, DEAD_MS};
 
-/// The `max_active_series` of tenants in runs with a limit. They send more span names.
+/// The number of series, without overflow series, of tenants in runs with a limit. They send more span names.
 const SERIES_LIMIT: u64 = 3;
 
 /// The changes or failures of one run.

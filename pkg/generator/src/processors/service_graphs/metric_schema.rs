@@ -40,9 +40,16 @@ impl ServiceGraphs {
         ];
         let [client, server, connection_type] =
             ["client", "server", "connection_type"].map(|name| self.limits.name(name));
-        Schema::new(metrics.into_iter().chain(messaging))
+        let schema = Schema::new(metrics.into_iter().chain(messaging))
             .limiting_labels()
-            .shared_by_client_and_server([client, server], connection_type)
+            .shared_by_client_and_server([client, server])
+            .keeping_kind(connection_type)
+            .counting_failures_in("traces_service_graph_request_failed_total");
+        let [failure, success] = ["true", "false"].map(|value| self.limits.cut(value));
+        match self.rules.has_failed_label {
+            true => schema.keeping_status(self.limits.name("failed"), failure, &[success]),
+            false => schema,
+        }
     }
 
     /// Returns the labels that series can have.

@@ -173,11 +173,19 @@ impl Dimensions {
 
     /// Returns the schema of metrics with these dimensions.
     pub(super) fn schema(&self, metrics: impl IntoIterator<Item = Metric>) -> Schema {
-        let schema = Schema::new(metrics).limiting_labels();
-        match self.intrinsic.service {
-            true => schema.shared_by_service(self.limits.name(&self.service_label)),
-            false => schema,
+        let (limits, mut schema) = (self.limits, Schema::new(metrics).limiting_labels());
+        if self.intrinsic.service {
+            schema = schema.shared_by_service(limits.name(&self.service_label));
         }
+        if self.intrinsic.span_kind {
+            schema = schema.keeping_kind(limits.name("span_kind"));
+        }
+        if self.intrinsic.status_code {
+            let names = [0, 1, 2].map(otlp_enum_names::status_code);
+            let [unset, ok, error] = names.each_ref().map(|name| limits.cut(name));
+            schema = schema.keeping_status(limits.name("status_code"), error, &[unset, ok]);
+        }
+        schema
     }
 
     /// Returns the attributes whose value can come from a resource or a span.

@@ -42,11 +42,11 @@ async fn dry_run_keeps_names_and_estimates_the_effect_of_sanitizing() {
 
 #[tokio::test]
 async fn dry_run_includes_label_sets_over_the_limit() {
-    // A label set has a counter, a histogram with 17 series, and another counter.
-    let harness = varying_names(SpanNameSanitization::DryRun, 19).await;
+    // A label set has a counter, a histogram with 17 series, and another counter. As many are reserved.
+    let harness = varying_names(SpanNameSanitization::DryRun, 2 * 19).await;
     let calls = harness.calls().await;
     assert_eq!(calls.len(), 2);
-    assert_eq!(calls["{metric_overflow=\"true\",service=\"shop\"}"], 11.0);
+    assert_eq!(calls[&overflow("shop")], 11.0);
     assert!((1..=2).contains(&harness.sanitized_demand()));
 }
 

@@ -1,0 +1,104 @@
+//! What the processors keep in overflow series, and the smallest limit.
+
+use super::*;
+
+const CALLS: &str = "traces_spanmetrics_calls_total";
+const FAILED: &str = "traces_service_graph_request_failed_total";
+const ERROR: &str = "status_code=\"STATUS_CODE_ERROR\"";
+
+/// Returns the series after a scanner has filled the limit, and `shop` has then called `bank` once with
+/// each status.
+async fn after_an_outage(limit: u64, change: fn(&mut TenantConfig)) -> BTreeMap<String, f64> {
+    let mut config = TenantConfig {
+        processors: Processors::from_iter([Processor::SpanMetrics, Processor::ServiceGraphs]),
+        ..TenantConfig::default()
+    };
+    config.registry.max_active_series = limit;
+    change(&mut config);
+    let harness = Harness::new(config);
+    let internal = |name: String| Span {
+        kind: 1,
+        ..span(&name, &[])
+    };
+    let urls = (0..1_000).map(|url| internal(format!("/{url}")));
+    harness.push_spans(SHOP, urls.collect());
+    // They take what the scanner has to leave to other services.
+    for other in ["a", "b", "c", "d", "e"] {
+        harness.push_spans(&[("service.name", other)], vec![internal("job".to_owned())]);
+    }
+    for code in 0..3 {
+        let side = |kind, id: u8| Span {
+            trace_id: vec![2 + code as u8; 16],
+            span_id: vec![id; 8],
+            parent_span_id: vec![id - 1; 8],
+            kind,
+            status: Some(Status {
+                code,
+                ..Status::default()
+            }),
+            ..span("pay", &[])
+        };
+        harness.push_spans(SHOP, vec![side(3, 2)]);
+        harness.push_spans(&[("service.name", "bank")], vec![side(2, 3)]);
+    }
+    harness.scrape().await
+}
+
+fn sum(series: &BTreeMap<String, f64>, parts: &[&str]) -> f64 {
+    let matching = series.iter();
+    let matching = matching.filter(|(id, _)| parts.iter().all(|part| id.contains(part)));
+    matching.map(|(_, value)| value).sum()
+}
+
+#[tokio::test]
+async fn cap_holds_and_failures_show_from_a_limit_of_eight() {
+    for limit in 1..=120 {
+        let series = after_an_outage(limit, |_| {}).await;
+        assert!(series.len() as u64 <= limit.max(8), "{limit}: {series:?}");
+        let sums = [&[CALLS][..], &[CALLS, ERROR], &[FAILED]].map(|parts| sum(&series, parts));
+        assert_eq!(sums, [1_011.0, 2.0, 1.0], "{limit}");
+    }
+    assert_eq!(after_an_outage(7, |_| {}).await.len(), 8);
+}
+
+#[tokio::test]
+async fn overflow_series_keep_service_kind_and_status_with_any_settings() {
+    type Case = (&'static str, fn(&mut TenantConfig), &'static [&'static str]);
+    let cases: [Case; 5] = [
+        ("defaults", |_| {}, &[CALLS, "service=\"bank\""]),
+        (
+            "another label for the service",
+            |config| config.span_metrics.service_label = "service_name".to_owned(),
+            &[CALLS, "service_name=\"bank\""],
+        ),
+        (
+            "calls in a table of their own",
+            |config| config.span_metrics.calls_dimensions = vec!["region".to_owned()],
+            &[CALLS, "service=\"bank\""],
+        ),
+        (
+            "no counter of calls",
+            |config| {
+                let processors = [Processor::SpanMetricsLatency, Processor::ServiceGraphs];
+                config.processors = Processors::from_iter(processors);
+                config.span_metrics.histogram_buckets = vec![1.0];
+            },
+            &["traces_spanmetrics_latency_count", "service=\"bank\""],
+        ),
+        (
+            "the label failed",
+            |config| config.service_graphs.enable_failed_label = true,
+            &[CALLS, "service=\"bank\""],
+        ),
+    ];
+    for (name, change, parts) in cases {
+        let series = after_an_outage(200, change).await;
+        assert!(series.len() <= 200, "{name}: {}", series.len());
+        let kept = ["metric_overflow", ERROR, "span_kind=\"SPAN_KIND_SERVER\""];
+        assert_eq!(sum(&series, &[parts, &kept].concat()), 1.0, "{name}");
+        let edge = [FAILED, "client=\"shop\"", "server=\"bank\""];
+        assert_eq!(sum(&series, &edge), 1.0, "{name}");
+        let labelled = sum(&series, &["request_total", "failed=\"true\""]);
+        assert_eq!(labelled == 1.0, name == "the label failed", "{name}");
+    }
+}

@@ -1,0 +1,155 @@
+//! The part of a schema that says which labels and metrics its overflow series keep, and how to tell
+//! failures from other counts.
+
+use model::LabelSet;
+
+use super::{Column, MetricKind, Schema};
+use crate::fingerprint::hash_label;
+use crate::limits::{Counts, ServiceKeys};
+
+/// What the overflow series of a table keep.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct OverflowRule {
+    /// The labels with the names of the services that share the limits, at most two.
+    pub(crate) services: Vec<String>,
+    /// A label with few values that is kept together with the names of services.
+    pub(crate) kind: Option<String>,
+    /// The label that all overflow series keep.
+    status: Option<StatusLabel>,
+    /// The name of the counter of failures.
+    failure_counter: Option<String>,
+    /// Whether another table has the counter for the observations of the histograms.
+    is_counted_elsewhere: bool,
+}
+
+/// A label that tells failures from other counts.
+#[derive(Clone, Debug, PartialEq)]
+struct StatusLabel {
+    name: String,
+    failure: String,
+    /// The other values. The first one also stands for unknown ones.
+    others: Vec<String>,
+}
+
+impl Schema {
+    /// Shares the limits on series between services. `label` is the label with the name of the
+    /// service. Overflow series keep it while there is room.
+    #[must_use]
+    pub fn shared_by_service(mut self, label: &str) -> Self {
+        self.overflow.services = vec![label.to_owned()];
+        self
+    }
+
+    /// Does the same for series about the calls between services, with the labels of client and server.
+    #[must_use]
+    pub fn shared_by_client_and_server(mut self, labels: [&str; 2]) -> Self {
+        self.overflow.services = labels.map(str::to_owned).into();
+        self
+    }
+
+    /// Keeps a label in the overflow series that name services. It may only have a few values.
+    #[must_use]
+    pub fn keeping_kind(mut self, label: &str) -> Self {
+        self.overflow.kind = Some(label.to_owned());
+        self
+    }
+
+    /// Keeps a label in all overflow series. Those with the value `failure` have priority. A value
+    /// that is not among `others` either becomes the first of them, so that the number is bounded.
+    #[must_use]
+    pub fn keeping_status(mut self, label: &str, failure: &str, others: &[&str]) -> Self {
+        self.overflow.status = Some(StatusLabel {
+            name: label.to_owned(),
+            failure: failure.to_owned(),
+            others: others.iter().map(|value| (*value).to_owned()).collect(),
+        });
+        self
+    }
+
+    /// Gives priority to the overflow series for updates that add to this counter.
+    #[must_use]
+    pub fn counting_failures_in(mut self, counter: &str) -> Self {
+        self.overflow.failure_counter = Some(counter.to_owned());
+        self
+    }
+
+    /// Lets overflow series do without histograms although the table has no counter of observations,
+    /// because another table has one.
+    #[must_use]
+    pub fn counted_elsewhere(mut self) -> Self {
+        self.overflow.is_counted_elsewhere = true;
+        self
+    }
+
+    /// Returns the services that a label set belongs to. There are none if services do not share
+    /// the limits. All spans without a service count as one.
+    pub(crate) fn services(&self, labels: LabelSet<'_>) -> ServiceKeys {
+        let key = |name: &String| hash_label(name, labels.get(name).unwrap_or(""));
+        let mut keys = self.overflow.services.iter().map(key);
+        [keys.next(), keys.next()]
+    }
+
+    /// Returns the number of series of a label set that overflow series can do without. A histogram
+    /// is essential if nothing else counts its observations.
+    pub(crate) fn optional_series(&self) -> u64 {
+        let mut metrics = self.metrics();
+        let is_counted = self.overflow.is_counted_elsewhere
+            || metrics.any(|metric| metric.kind == MetricKind::Counter && metric.unit.is_empty());
+        let histograms = self.histograms().filter(|_| is_counted);
+        histograms.map(|column| column.series).sum()
+    }
+
+    /// Returns the most that the overflow series without names take, without optional histograms.
+    pub(crate) fn shared_overflow(&self) -> Counts {
+        let status = self.overflow.status.as_ref();
+        let entities = 1 + status.map_or(0, |status| status.others.len() as u64);
+        Counts {
+            series: entities * (self.series - self.optional_series()),
+            entities,
+        }
+    }
+}
+
+impl OverflowRule {
+    /// Returns the name and value of the status label for the overflow series of a label set.
+    pub(crate) fn status<'a>(&'a self, labels: LabelSet<'_>) -> Option<(&'a str, &'a str)> {
+        let status = self.status.as_ref()?;
+        let value = labels.get(&status.name).unwrap_or("");
+        let known = status.values().find(|known| *known == value);
+        Some((&status.name, known.or(status.others.first())?))
+    }
+
+    /// Returns whether a label is the status, with one of its known values.
+    pub(crate) fn is_status(&self, name: &str, value: &str) -> bool {
+        let status = self.status.as_ref().filter(|status| status.name == name);
+        status.is_some_and(|status| status.values().any(|known| known == value))
+    }
+
+    pub(crate) fn has_failure_status(&self, labels: LabelSet<'_>) -> bool {
+        let status = self.status.as_ref();
+        status.is_some_and(|status| labels.get(&status.name) == Some(&status.failure))
+    }
+
+    /// Returns whether the values of an update to a table with `schema` count a failure.
+    pub(crate) fn is_failed_update(&self, schema: &Schema, values: &[f64]) -> bool {
+        let mut values = schema.columns().iter().zip(values);
+        values.any(|(column, value)| self.counts_failures(column) && *value > 0.0)
+    }
+
+    /// Returns whether a row in the layout of `schema` has counted a failure.
+    pub(crate) fn has_failures(&self, schema: &Schema, row: &[f64]) -> bool {
+        let mut columns = schema.columns().iter();
+        let column = columns.find(|column| self.counts_failures(column));
+        column.is_some_and(|column| row.get(column.cells.start) > Some(&0.0))
+    }
+
+    fn counts_failures(&self, column: &Column) -> bool {
+        self.failure_counter.as_ref() == Some(&column.metric.name)
+    }
+}
+
+impl StatusLabel {
+    fn values(&self) -> impl Iterator<Item = &String> {
+        self.others.iter().chain([&self.failure])
+    }
+}
