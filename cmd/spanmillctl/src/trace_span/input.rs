@@ -53,6 +53,14 @@ pub(super) fn to_protobuf(bytes: Vec<u8>, options: zipkin::Options) -> anyhow::R
     );
     let text = to_utf8(&bytes).map_or(bytes, String::into_bytes);
     if !matches!(text.trim_ascii_start().first(), Some(b'{' | b'[')) {
+        let is_binary = |it: char| it.is_control() && !it.is_whitespace();
+        if let Ok(text) = std::str::from_utf8(&text)
+            && !text.contains(is_binary)
+            && let Some(line) = text.trim_start().lines().next()
+        {
+            let start: String = line.chars().take(40).collect();
+            bail!("is text, but not JSON: it starts with {start:?}, and not with {{ or [");
+        }
         return Ok(text);
     }
     let documents = json_documents(&text)?;

@@ -198,6 +198,7 @@ fn traces_are_read_as_other_tools_write_them() {
             "an error of Jaeger: \"trace not found\"",
         ),
         (&[0x1f, 0x8b, 8], "gunzip"),
+        (b"```json\n[]\n```", "not JSON: it starts with \"```json\""),
     ] {
         let error = to_protobuf(text.to_vec()).unwrap_err().to_string();
         assert!(error.contains(want), "{error}");
