@@ -6,16 +6,16 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use proto::otlp::collector::ExportTraceServiceRequest;
 use spanmill_integration::binaries::binary;
-use spanmill_integration::traces::{SpanKind, Traces, post, text_attribute};
+use spanmill_integration::traces::{SpanKind, Traces, post};
 use spanmill_integration::{Prometheus, Spanmill, eventually};
 
 use super::{Release, WITH_HOMES, WITHOUT_HOMES};
 
-/// The number of databases, each with an edge.
-const DATABASES: u64 = 40;
+/// The number of servers, each with an edge.
+const SERVERS: u64 = 40;
 /// The number of series of such an edge with the buckets of the releases.
 const SERIES_OF_AN_EDGE: u64 = 24;
-/// The number of calls to each database that each of the three processes gets.
+/// The number of calls to each server that each of the three processes gets.
 const CALLS: u64 = 5;
 
 const EDGE: &str = "traces_service_graph_request";
@@ -33,21 +33,24 @@ async fn edges_of_88b52431_continue_and_return() -> anyhow::Result<()> {
 #[tokio::test]
 async fn edges_keep_their_buckets_if_more_would_exceed_the_limit() -> anyhow::Result<()> {
     // One service can take 90 % of the limit.
-    upgrade_and_go_back(WITH_HOMES, DATABASES * SERIES_OF_AN_EDGE * 10 / 9 + 1).await
+    upgrade_and_go_back(WITH_HOMES, SERVERS * SERIES_OF_AN_EDGE * 10 / 9 + 1).await
 }
 
-/// Creates a request with one call of 4 ms to each database.
+/// Creates a request with both spans of one call of 4 ms to each server.
 fn request(number: u64) -> ExportTraceServiceRequest {
-    let duration = Duration::from_millis(4);
-    let traces = Traces::of_service("shop").spans("get", DATABASES, duration, number * DATABASES);
-    let mut request = traces.request();
-    let spans = &mut request.resource_spans[0].scope_spans[0].spans;
-    for (database, span) in spans.iter_mut().enumerate() {
-        span.kind = SpanKind::Client.into();
-        span.attributes = vec![
-            text_attribute("db.system", "postgresql"),
-            text_attribute("db.name", &format!("orders-{database}")),
-        ];
+    let mut request = ExportTraceServiceRequest::default();
+    for server in 0..SERVERS {
+        let [mut calling, mut called] = ["shop", &format!("orders-{server}")].map(|service| {
+            let traces = Traces::of_service(service);
+            let trace = number * SERVERS + server;
+            let traces = traces.spans("get", 1, Duration::from_millis(4), trace);
+            traces.request().resource_spans.remove(0)
+        });
+        calling.scope_spans[0].spans[0].kind = SpanKind::Client.into();
+        let span = &mut called.scope_spans[0].spans[0];
+        span.parent_span_id = span.span_id.clone();
+        span.span_id.reverse();
+        request.resource_spans.extend([calling, called]);
     }
     request
 }
@@ -74,7 +77,7 @@ async fn upgrade_and_go_back(release: Release, limit: u64) -> anyhow::Result<()>
             eventually("the calls in Prometheus", || async {
                 let calls = format!("sum({EDGE}_client_seconds_count)");
                 let calls = prometheus.value(&calls, None).await?;
-                ensure!(calls == (requests * DATABASES) as f64, "{calls} calls");
+                ensure!(calls == (requests * SERVERS) as f64, "{calls} calls");
                 Ok(())
             })
             .await?;
@@ -106,7 +109,7 @@ async fn check(prometheus: &Prometheus, limit: u64) -> anyhow::Result<()> {
         let resets = format!("sum(resets({counter}[1h]))");
         let resets = prometheus.value(&resets, None).await?;
         ensure!(
-            (complete, resets) == (DATABASES as f64, 0.0),
+            (complete, resets) == (SERVERS as f64, 0.0),
             "{counter}: {complete} complete series, {resets} resets"
         );
     }
