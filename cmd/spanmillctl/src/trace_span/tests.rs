@@ -68,10 +68,12 @@ fn output_has_the_rules_and_series_of_each_span() {
 #[test]
 fn now_sets_the_time_of_arrival() {
     let directory = tempfile::tempdir().unwrap();
+    // The spans end at 2026-01-01T00:00:02Z.
+    let request = REQUEST.replace("UnixNano\": \"", "UnixNano\": \"176722560");
     let late = Args {
-        now: Some(unix_nanos("1970-01-01T00:01:00Z").unwrap()),
+        now: Some(unix_nanos("2026-01-01T00:11:00Z").unwrap()),
         json: true,
-        ..args(directory.path(), REQUEST)
+        ..args(directory.path(), &request)
     };
     let json: serde_json::Value = serde_json::from_str(&run(&late).unwrap()).unwrap();
     let reasons = json["spans"].as_array().unwrap().iter();

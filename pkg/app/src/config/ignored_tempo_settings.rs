@@ -281,6 +281,9 @@ pub(super) fn remove_ignored(root: &mut Node) -> Vec<String> {
 /// Returns a warning for a file of Tempo that does not choose a set of defaults. Its author may
 /// expect Tempo's series.
 pub(super) fn defaults_warning(root: &Node, name: &str) -> Option<String> {
+    // Tempo needs both to generate metrics.
+    root.get_path(&["storage", "trace"])?;
+    root.get("metrics_generator")?;
     let blocks = [Some(root), root.get_path(&["overrides", "defaults"])];
     let mut blocks = blocks.into_iter().flatten();
     let is_set = |block: &Node| {

@@ -119,8 +119,8 @@ impl Draft {
         }
         problems.extend(wrong_file::remove_tenant_entries(&mut root));
         problems.extend(OverridesSources::nest_flat_keys(&mut root));
+        let about_defaults = ignored_tempo_settings::defaults_warning(&root, &name);
         let mut warnings = ignored_tempo_settings::remove_ignored(&mut root);
-        let is_of_tempo = !warnings.is_empty();
         problems.extend(settings::lint_text(&root, "", is_expanded));
         // Continues with the rest of the document, so that all problems are reported at once.
         let (config, found) = settings::decode_partly::<AppConfig>(&root, "");
@@ -135,9 +135,7 @@ impl Draft {
             format!("{place}: {path} has no effect here and is ignored")
         }));
         warnings.extend(overrides.iter().flat_map(OverridesSources::warnings));
-        if is_of_tempo {
-            warnings.extend(ignored_tempo_settings::defaults_warning(&root, &name));
-        }
+        warnings.extend(about_defaults);
         Ok(Self {
             config,
             overrides,

@@ -82,6 +82,7 @@ fn reads_recorded_settings_of_the_process_block() {
     let mut want = recorded(&BOTH);
     want.service_graphs.dimensions = vec!["region".to_owned()];
     want.service_graphs.histogram_buckets = vec![0.1, 0.3];
+    want.service_graphs.has_default_buckets = false;
     want.span_metrics.dimensions = vec!["http.method".to_owned()];
     want.span_metrics.histogram_buckets = vec![0.01, 0.1, 1.0];
     want.span_metrics.intrinsic_dimensions = IntrinsicDimensions {
@@ -224,17 +225,16 @@ fn tempo_configuration_loads() {
 fn file_of_tempo_gets_a_warning_until_it_chooses_its_defaults() {
     for (text, is_warned) in [
         ("", false),
-        ("ingester: {}", true),
+        ("metrics_generator: {}", true),
+        ("metrics_generator: {compatibility: tempo}", false),
         (
-            "ingester: {}\nmetrics_generator: {compatibility: tempo}",
-            false,
-        ),
-        (
-            "ingester: {}\noverrides: {defaults: {metrics_generator: {compatibility: accurate}}}",
+            "metrics_generator: {}\n\
+             overrides: {defaults: {metrics_generator: {compatibility: accurate}}}",
             false,
         ),
     ] {
-        let warnings = load(text).warnings.join("\n");
+        let loaded = load(&format!("storage: {{trace: {{backend: s3}}}}\n{text}"));
+        let warnings = loaded.warnings.join("\n");
         let advice = "set metrics_generator.compatibility to tempo";
         assert_eq!(warnings.contains(advice), is_warned, "{text}");
     }
