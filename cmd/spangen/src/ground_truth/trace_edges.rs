@@ -135,9 +135,10 @@ impl TraceEdges {
                 None => builder.client_alone(span),
             }
         }
-        for (span, paired) in trace.iter().zip(paired) {
+        for (index, (span, paired)) in trace.iter().zip(paired).enumerate() {
             if is_server(span) && !paired {
-                builder.server_alone(span);
+                let earlier = span.parent.filter(|parent| delay(*parent) < delay(index));
+                builder.server_alone(span, earlier.and_then(|parent| trace.get(parent)));
             }
         }
         self.spans.without_edge += trace.iter().filter(|s| s.kind == Kind::Internal).count() as u64;
@@ -206,7 +207,8 @@ impl EdgeBuilder<'_> {
         Some((peer.or_else(|| host(span))?, "virtual_node"))
     }
 
-    fn server_alone(&mut self, span: &Span) {
+    /// Adds a server span without a client span in time. `earlier` is its parent, if that came first.
+    fn server_alone(&mut self, span: &Span, earlier: Option<&Span>) {
         let queue = first_of(&span.attributes, &[QUEUE]).filter(|_| !self.rules.like_tempo);
         let (client, connection_type) = match (queue, span.parent) {
             (Some(queue), _) => (queue, MESSAGING),
@@ -223,6 +225,11 @@ impl EdgeBuilder<'_> {
             absent: Some(Side::Client),
         };
         self.edge(key, None, Some(span));
+        // The producer of a slow consumer is still known, and with it the time in the queue.
+        if let (Some(producer), Some(edge)) = (earlier, self.graph.edges.last_mut()) {
+            let before = |time| self.end.saturating_sub(time);
+            edge.messaging = Some((before(producer.end), before(span.start)));
+        }
     }
 
     /// Adds a request, with the span that gives each side its duration and status.
