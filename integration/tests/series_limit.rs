@@ -154,8 +154,8 @@ async fn errors_show_within_the_limit(histograms: &str) -> anyhow::Result<()> {
     let of_bank = format!(r#"{CALLS}{{service="bank", metric_overflow="true", {errors}}}"#);
     ensure!(prometheus.value(&of_bank, None).await? == 50.0);
 
-    let all = prometheus.query(r#"{__name__=~"traces_.*"}[1h]"#, Some(last));
-    let all = all.await?;
+    let all = format!("{CALLS}[1h]");
+    let all = prometheus.query(&all, Some(last)).await?;
     let first = all.iter().filter_map(|series| series.values.first());
     let first = first.map(|(time, _)| *time).reduce(f64::min);
     let range = (first.context("no series")?, last);

@@ -115,7 +115,7 @@ fn overview_has_received_and_discarded_spans() {
         panic!("{standings:?}");
     };
     assert_eq!(*tenant, acme());
-    assert_eq!((standing.active_series, standing.discarded), (3, 1));
+    assert_eq!((standing.active_series, standing.discarded), (3 + 1, 1));
     harness.generator.stop();
     let overview = harness.generator.overview(&acme()).unwrap();
     let now_ms = (NOW / MILLISECOND) as i64 + 2_000;
@@ -225,8 +225,9 @@ fn trial_with_many_label_sets_keeps_some_and_estimates_the_others() {
     }
     let tried = trial.finish();
     let family = tried.survey.families.values().next().unwrap();
-    assert_eq!(family.label_sets, 10_000);
-    assert!(family.rejected.abs_diff(2_000) < 200, "{}", family.rejected);
+    // The limit is 10,000, of which a tenth is reserved for overflow series.
+    assert_eq!(family.label_sets, 9_000);
+    assert!(family.rejected.abs_diff(3_000) < 300, "{}", family.rejected);
 }
 
 #[test]

@@ -65,16 +65,16 @@ async fn cap_holds_and_failures_show_from_a_limit_of_eight() {
 async fn overflow_series_keep_service_kind_and_status_with_any_settings() {
     type Case = (&'static str, fn(&mut TenantConfig), &'static [&'static str]);
     let cases: [Case; 5] = [
-        ("defaults", |_| {}, &[CALLS, "service=\"bank\""]),
+        ("defaults", |_| {}, &[CALLS, "service=\"shop\""]),
         (
             "another label for the service",
             |config| config.span_metrics.service_label = "service_name".to_owned(),
-            &[CALLS, "service_name=\"bank\""],
+            &[CALLS, "service_name=\"shop\""],
         ),
         (
             "calls in a table of their own",
             |config| config.span_metrics.calls_dimensions = vec!["region".to_owned()],
-            &[CALLS, "service=\"bank\""],
+            &[CALLS, "service=\"shop\""],
         ),
         (
             "no counter of calls",
@@ -83,18 +83,18 @@ async fn overflow_series_keep_service_kind_and_status_with_any_settings() {
                 config.processors = Processors::from_iter(processors);
                 config.span_metrics.histogram_buckets = vec![1.0];
             },
-            &["traces_spanmetrics_latency_count", "service=\"bank\""],
+            &["traces_spanmetrics_latency_count", "service=\"shop\""],
         ),
         (
             "the label failed",
             |config| config.service_graphs.enable_failed_label = true,
-            &[CALLS, "service=\"bank\""],
+            &[CALLS, "service=\"shop\""],
         ),
     ];
     for (name, change, parts) in cases {
         let series = after_an_outage(200, change).await;
         assert!(series.len() <= 200, "{name}: {}", series.len());
-        let kept = ["metric_overflow", ERROR, "span_kind=\"SPAN_KIND_SERVER\""];
+        let kept = ["metric_overflow", ERROR, "span_kind=\"SPAN_KIND_CLIENT\""];
         assert_eq!(sum(&series, &[parts, &kept].concat()), 1.0, "{name}");
         let edge = [FAILED, "client=\"shop\"", "server=\"bank\""];
         assert_eq!(sum(&series, &edge), 1.0, "{name}");
