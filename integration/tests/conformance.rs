@@ -242,7 +242,12 @@ fn compare(case: &Case, ours: &Outcome, ledger: &Ledger) -> anyhow::Result<Vec<S
     for counter in [CALLS, "traces_spanmetrics_latency_count"] {
         let samples = ours.samples.iter().filter(|((name, _), _)| name == counter);
         let calls: Vec<f64> = samples.map(|(_, value)| *value).collect();
-        let total: f64 = calls.iter().sum();
+        // Overflow series can lack the histogram.
+        let unobserved = ours.samples.iter().filter(|((name, labels), _)| {
+            let is_overflow = name == CALLS && labels.contains_key("metric_overflow");
+            is_overflow && !(ours.samples).contains_key(&(counter.to_owned(), labels.clone()))
+        });
+        let total: f64 = calls.iter().chain(unobserved.map(|(_, calls)| calls)).sum();
         if !weighted && !calls.is_empty() && total != counted as f64 {
             found.push(format!("{counted} spans counted, but {counter} is {total}"));
         }
