@@ -87,7 +87,7 @@ async fn log_and_pages_name_the_setting() -> anyhow::Result<()> {
             ensure!(parts.iter().all(|part| page.contains(part)), "{page}");
             ensure!(!page.contains("within 15 seconds"), "{page}");
             ensure!(
-                path != "/" || page.contains("shop") == has_services,
+                path != "/" || page.contains("Service map") == has_services,
                 "{page}"
             );
         }

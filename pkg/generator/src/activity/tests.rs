@@ -156,7 +156,7 @@ fn report_has_the_rates_of_the_last_minute_and_the_last_hour_by_minutes() {
         (60, Some(&2.0), Some(&4.0))
     );
     assert!(!service(&report, "batch").has_calls);
-    let database = service(&report, "orders-db");
+    let database = service(&report, "postgresql/orders-db");
     assert_eq!(
         (database.kind, database.requests.per_second),
         (NodeKind::Database, 4.0)
@@ -164,7 +164,7 @@ fn report_has_the_rates_of_the_last_minute_and_the_last_hour_by_minutes() {
 
     let mut edges: Vec<_> = report.edges.iter().map(|edge| &*edge.server).collect();
     edges.sort_unstable();
-    assert_eq!(edges, ["bank", "orders-db"]);
+    assert_eq!(edges, ["bank", "postgresql/orders-db"]);
     let detail = report.detail.unwrap();
     assert_eq!(detail.endpoints[0].requests.per_second, 4.0);
     assert!(detail.traces[0].is_error && detail.traces[0].trace_id.len() == 32);

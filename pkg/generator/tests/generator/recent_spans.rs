@@ -85,7 +85,7 @@ fn late_spans_are_stored_although_metrics_do_not_count_them() {
     let harness = with(&[Processor::SpanMetrics, Processor::LocalBlocks], |_| {});
     let mut broken = span(4, 2, 0);
     broken.trace_id = vec![7; 17];
-    let spans = vec![span(1, 2, 0), span(2, 2, 600), span(3, 2, 3_601), broken];
+    let spans = vec![span(1, 2, 0), span(2, 2, 601), span(3, 2, 3_601), broken];
     let outcome = harness.push(push(spans, false)).unwrap();
     assert_eq!(outcome.rejected_spans, 3);
     assert_eq!(
