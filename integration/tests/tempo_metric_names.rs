@@ -250,6 +250,7 @@ multitenancy_enabled: true
 overrides:
   defaults:
     metrics_generator:
+      compatibility: tempo
       processors: [span-metrics, service-graphs]
       max_active_series: 900
       processor:
