@@ -213,15 +213,30 @@ pub(crate) fn write_ends(tables: &Mutex<Tables>, now_ms: i64, sink: &mut impl Sa
     let count = tables.lock().list.len();
     for index in 0..count {
         let mut walk = Walk::new(tables, index);
-        while let Some((table, numbers)) = walk.next_slots() {
+        while let Some((tables, numbers)) = walk.next_step() {
+            let Some(table) = tables.get(index) else {
+                break;
+            };
+            let replaced = tables.list.iter().find(|old| old.successor == Some(index));
             for slot in table.slots.range(numbers) {
-                if slot.head.is_in_use() && is_known(slot, &table.schema) {
-                    sink.label_set(slot.labels());
+                // Until the next collection, receivers have the series of the replaced table.
+                let labels = slot.labels();
+                let ends_before = |old: &Table| {
+                    let slot = old.slots.find(hash_labels(labels.as_bytes()), labels);
+                    slot.is_some_and(|slot| needs_end(slot, old))
+                };
+                if needs_end(slot, table) && !replaced.is_some_and(ends_before) {
+                    sink.label_set(labels);
                     write_end(slot, table.schema.columns(), &[], now_ms, sink);
                 }
             }
         }
     }
+}
+
+/// Returns whether receivers have series of a slot that have not ended.
+fn needs_end(slot: Slot<'_>, table: &Table) -> bool {
+    slot.head.is_in_use() && is_known(slot, &table.schema)
 }
 
 /// Writes staleness markers for the collected series of a slot, except those that the metrics

@@ -213,3 +213,19 @@ fn table_with_the_metrics_of_two_retired_ones_continues_the_histogram() {
     let written = scrape(&registry, 3);
     assert_eq!(written.last("latency_count{v=a}"), Some(1.0));
 }
+
+/// A restart can change both the buckets and the external labels.
+#[test]
+fn ends_for_other_external_labels_are_those_of_the_last_collection() {
+    let (registry, table) = registry(0);
+    push(&registry, &table, 1, &[("a", "a", 0.1)]);
+    let mut collected = collect(&registry, 2);
+    registry.replace_table(&table, schema_with(vec![0.25, 0.5]), 3);
+    for now_ms in [4, 6] {
+        let mut ends = Written::default();
+        registry.write_ends(now_ms, &mut ends);
+        assert!(ends.series.keys().eq(collected.series.keys()), "{now_ms}");
+        collected = collect(&registry, now_ms + 1);
+        collected.series.retain(|_, points| !points[0].is_stale());
+    }
+}
