@@ -66,6 +66,9 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
             ".spanmill.v1.TenantState.pushes",
             ".spanmill.v1.Increments.registry",
             ".spanmill.v1.Increments.original_registry",
+            ".spanmill.v1.Increments.learned",
+            ".spanmill.v1.HomeAnswer.learned",
+            ".spanmill.v1.TenantState.learned",
         ])
         .out_dir(out)
         .include_file("messages.rs")
