@@ -48,7 +48,6 @@ fn series_takes_at_most_100_bytes_with_16_threads() {
     let before = resident_bytes();
     let start = Barrier::new(THREADS);
     let push = || {
-        start.wait();
         for (number, batch) in (0..20).flat_map(|_| updates.chunks(BATCH).enumerate()) {
             registry.apply(&table, batch, 1, |index, labels| {
                 // With few cores, lanes are only busy at the same time if threads take turns.
@@ -63,9 +62,14 @@ fn series_takes_at_most_100_bytes_with_16_threads() {
             });
         }
     };
+    // While the tenant is small it can use all lanes. Collections free those that it then stops using.
+    push();
     std::thread::scope(|scope| {
         for _ in 0..THREADS {
-            scope.spawn(push);
+            scope.spawn(|| {
+                start.wait();
+                push();
+            });
         }
     });
     let series = registry.active().series;
