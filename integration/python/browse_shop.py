@@ -48,7 +48,12 @@ def compare_with_truth(page: Page, truth: dict) -> None:
     eventually(all_are_counted)
     page.reload()
     services = {name for ends in calls for name in ends}
-    assert set(texts(page, "#map-graph .node .name")) == services
+    names = []
+    for label in texts(page, "#map-graph .node .name"):
+        # The map leaves out the middle of a long name.
+        pattern = ".+".join(map(re.escape, label.split("…")))
+        names += [name for name in services if re.fullmatch(pattern, name)] or [label]
+    assert sorted(names) == sorted(services), names
     shown = {}
     for title in texts(page, "#map-graph .edge > title"):
         parts = re.fullmatch(r"(.+) calls (.+): .* second, (.+) % failed.*", title)
