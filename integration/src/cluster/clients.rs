@@ -324,6 +324,12 @@ impl Counted {
             };
             match series.name.as_str() {
                 "traces_spanmetrics_calls_total" => counted.spans += counted.value(series),
+                // The last client spans of each sender get no server spans, and count alone.
+                "traces_service_graph_request_total"
+                    if series
+                        .labels
+                        .get("server")
+                        .is_some_and(|it| it == "unknown") => {}
                 "traces_service_graph_request_total"
                     if is_theirs("client") || is_theirs("server") =>
                 {
