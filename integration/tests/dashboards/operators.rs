@@ -17,7 +17,7 @@ const OVERRIDES: &str = "
 overrides:
   noisy:
     ingestion: {burst_size_bytes: 10000}
-    metrics_generator: {max_active_series: 100}
+    metrics_generator: {max_active_series: 1000}
 ";
 
 #[test]
@@ -98,7 +98,9 @@ async fn send(url: &str, is_done: &Cell<bool>) -> anyhow::Result<()> {
         post(url, &acme, Some("acme")).await?.accepted()?;
 
         let spans = Traces::of_service("crawler").spans("old", 1, Duration::ZERO, first);
-        let spans = spans.spans(&first.to_string(), 9, Duration::ZERO, first + 1);
+        let spans = (first + 1..first + 10).fold(spans, |spans, trace| {
+            spans.spans(&trace.to_string(), 1, Duration::ZERO, trace)
+        });
         let mut noisy = spans.request();
         let old = &mut noisy.resource_spans[0].scope_spans[0].spans[0];
         (old.start_time_unix_nano, old.end_time_unix_nano) = (1, 2);

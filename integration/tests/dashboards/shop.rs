@@ -122,7 +122,11 @@ pub(super) fn request(first_trace: u64) -> ExportTraceServiceRequest {
         ("http.target", "/orders?new"),
         ("url.path", "/orders"),
     ];
-    let database = [("db.system", "postgresql"), ("db.name", "orders")];
+    let database = [
+        ("db.system", "postgresql"),
+        ("db.name", "orders"),
+        ("peer.service", "orders"),
+    ];
     let orders = spans("shop", "POST /orders", server, (40, 10), (1, None));
     let queries = spans("shop", "INSERT", client, (40, 0), (2, Some(1)));
     ExportTraceServiceRequest {
