@@ -40,14 +40,14 @@ fn start_in(directory: &Path, clock: &Clock) -> Harness {
 fn parse(trace: u32, line: &str) -> (&'static str, Span) {
     let mut words = line.split_whitespace();
     let service = &*words.next().unwrap().to_owned().leak();
-    let kind = match words.next().unwrap() {
-        "client" => CLIENT,
-        "server" => SERVER,
-        "producer" => PRODUCER,
-        "consumer" => CONSUMER,
-        "internal" => INTERNAL,
-        other => panic!("{other}"),
-    };
+    let kinds = [
+        ("client", CLIENT),
+        ("server", SERVER),
+        ("producer", PRODUCER),
+        ("consumer", CONSUMER),
+        ("internal", INTERNAL),
+    ];
+    let kind = BTreeMap::from(kinds)[words.next().unwrap()];
     let ids = words.next().unwrap();
     let (own, parent) = ids.split_once('^').unwrap_or((ids, "0"));
     let pairs = words.filter_map(|word| word.split_once('='));
