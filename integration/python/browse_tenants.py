@@ -48,8 +48,8 @@ def main() -> None:
             page.goto("/")
             page.get_by_role("link", name=TENANT).click()
             expect(page.locator("h1")).to_have_text("Service map")
-            # "user" is the caller of the first service.
-            assert set(texts(page, "#map-services th")) - {"user"} == set(NAMES)
+            # "user" is the caller of the first service. The last one calls "unknown", once `wait` is over.
+            assert set(texts(page, "#map-services th")) - {"user", "unknown"} == set(NAMES)
             for name in NAMES[:3]:
                 page.get_by_label("Find a service").fill(name)
                 page.keyboard.press("Enter")
