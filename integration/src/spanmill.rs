@@ -1,6 +1,7 @@
 //! Runs a real spanmill on free ports.
 
 mod final_checks;
+mod stopped;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -296,49 +297,6 @@ impl Spanmill {
         .await?;
         self.signal("TERM").await?;
         Ok(self.process.wait().await?.code())
-    }
-}
-
-impl Stopped {
-    /// Returns the working directory. Its subdirectory `data` is the data directory.
-    #[must_use]
-    pub fn directory(&self) -> &Path {
-        self.place.directory.path()
-    }
-
-    /// Returns the log of the process.
-    #[must_use]
-    pub fn log(&self) -> &str {
-        &self.log
-    }
-
-    /// Returns the number of spans that all processes so far counted in span metrics; `None` if one
-    /// was killed.
-    #[must_use]
-    pub fn calls(&self) -> Option<u64> {
-        self.place.calls
-    }
-
-    /// Returns how long the process took to stop.
-    #[must_use]
-    pub fn took(&self) -> Duration {
-        self.took
-    }
-
-    /// Sets the program for the next start.
-    #[must_use]
-    pub fn with_program(mut self, program: &Path) -> Self {
-        self.place.program = Some(program.to_owned());
-        self
-    }
-
-    /// Starts it again with the same ports, settings and data.
-    ///
-    /// # Errors
-    ///
-    /// If it does not get ready.
-    pub async fn start(self) -> anyhow::Result<Spanmill> {
-        self.place.start().await
     }
 }
 
