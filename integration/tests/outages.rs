@@ -34,7 +34,7 @@ struct Truth {
     tenants: BTreeMap<String, Counted>,
 }
 
-/// What the application counted during one stage.
+/// The application's own counts during one stage.
 #[derive(Deserialize)]
 struct Counted {
     /// By client and server.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// What the service graph gains without `compatibility: tempo`.
+/// The calls and edges that the service graph gains without `compatibility: tempo`.
 pub(crate) const ACCURATE_EDGES: &str = "calls that only one side reports (to a service that is down \
     or hangs, or to an external API), edges by span links and between spans of any kind";
 

@@ -10,7 +10,7 @@ use proto::cluster::{HomeAnswer, Increments};
 use super::tenant_home::Step;
 use crate::instance::Instance;
 
-/// What a helper has exchanged with a home.
+/// The versions of learned targets that a helper has exchanged with a home.
 #[derive(Debug, Default)]
 pub(super) struct SharedTargets {
     /// The id and incarnation of that home.

@@ -23,7 +23,7 @@ pub(crate) enum Class {
     Excess,
 }
 
-/// What an overflow slot takes.
+/// The room that an overflow slot takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) class: Class,

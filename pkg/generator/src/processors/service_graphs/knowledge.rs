@@ -24,7 +24,7 @@ const END: u8 = 4;
 const DATABASE: u8 = 1;
 const GATEWAY: u8 = 2;
 
-/// What an edge store knows about the tenant's services.
+/// The learned targets, external nodes and parent histories of a tenant.
 #[derive(Debug, Default)]
 pub(super) struct Knowledge {
     pub(super) targets: LearnedTargets,

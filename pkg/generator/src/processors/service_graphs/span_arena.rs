@@ -21,7 +21,7 @@ pub(super) enum SpanList {
     Settled = 1,
     /// Spans for which `wait` is over, and whose counterpart may well come late.
     Late = 2,
-    /// Those whose counterpart hardly ever does, such as calls to external systems. They make room first.
+    /// Spans that hardly ever get a late counterpart, such as calls to external systems. They are evicted first.
     Unlikely = 3,
 }
 

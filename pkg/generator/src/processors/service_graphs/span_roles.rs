@@ -37,9 +37,9 @@ pub(crate) enum Response {
 /// The attributes that say what a span does. Those that the tenant's settings ignore are missing.
 #[derive(Clone, Debug)]
 pub(super) struct SpanRoles {
-    /// What a span does with a message: <https://opentelemetry.io/docs/specs/semconv/messaging/messaging-spans/>.
+    /// The operation of a messaging span: <https://opentelemetry.io/docs/specs/semconv/messaging/messaging-spans/>.
     operations: Vec<KeyIndex>,
-    /// What started a function: <https://opentelemetry.io/docs/specs/semconv/faas/faas-spans/>.
+    /// The trigger of a function: <https://opentelemetry.io/docs/specs/semconv/faas/faas-spans/>.
     trigger: Option<KeyIndex>,
     status_codes: Vec<KeyIndex>,
     /// OpenTracing's tag for a failure, which proxies set instead of a status.

@@ -44,9 +44,9 @@ pub(super) struct RawTargets<'a> {
 /// and sent to other generators.
 #[derive(Debug, Default)]
 pub(super) struct Targets {
-    /// Those that a paired call shows the callee of.
+    /// The targets that a paired call teaches.
     pub(super) taught: Vec<u64>,
-    /// Those that can show the callee of an unpaired call, the most specific one first.
+    /// The targets that are looked up for an unpaired call, the most specific one first.
     pub(super) sought: Vec<u64>,
     /// The name of the callee if none of them is known; empty if the span has none.
     pub(super) name: Box<str>,

@@ -1,4 +1,4 @@
-//! What the processors keep in overflow series, and the smallest limit.
+//! The labels and metrics that overflow series keep, and the smallest limit.
 
 use super::*;
 
