@@ -1,105 +1,179 @@
-//! Chaos test: rounds of two random faults at a time, under load. Only a generator that is killed or
-//! out of reach may lose spans.
+//! Chaos test: rounds of two random faults at a time, under load, judged by a real Prometheus. Only a crash may lose
+//! spans without a report, and samples continue while a majority of the generators works.
 //!
-//! `make test` runs one round. `make soak-faults` runs rounds for `SPANMILL_SOAK_DURATION`.
+//! `make test` runs two fixed rounds. `make soak-faults` runs rounds for `SPANMILL_SOAK_DURATION`.
 
-use std::env;
-use std::fs;
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::process::Command;
 use std::time::{Duration, Instant};
+use std::{env, fs, slice};
 
 use anyhow::{Context as _, ensure};
 use rand::rngs::Xoshiro256PlusPlus;
+use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use spanmill_integration::binaries::binary;
 use spanmill_integration::fake_clock::FakeClock;
-use spanmill_integration::{Clients, Network, Node, eventually};
+use spanmill_integration::remote_write_sink::Faults;
+use spanmill_integration::{Network, Node, RemoteWriteSink};
+use tempfile::NamedTempFile;
 use tokio::time::sleep;
 
-use super::harness::{BETWEEN, Cluster};
+use super::scenario::{Id, Layout, Scenario, Traffic};
 
 const SETTINGS: &str = "
 memberlist: {secret_keys: [AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=]}
 metrics_generator: {storage: {remote_write_flush_deadline: 5s}}
-overrides: {defaults: {metrics_generator: {processors: [span-metrics-count]}}}
 ";
 
-/// A fault. Numbers are those of generators. Lasting faults sort first, so that the others happen during them.
+/// Every generator has counts of `spread`, so each fault hits a home or a helper.
+const OVERRIDES: &str = "
+overrides:
+  pinned: {metrics_generator: {home_generator: g1, processors: [span-metrics-count], collection_interval: 2s}}
+  spread: {metrics_generator: {ring_size: 0, processors: [span-metrics-count], collection_interval: 2s}}
+";
+const TENANTS: &[Id] = &["acme", "pinned", "spread"];
+
+const GENERATORS: &[Id] = &["g1", "g2", "g3", "g4", "g5"];
+const ZONES: [&[Id]; 3] = [&["g1", "g2"], &["g3", "g4"], &["g5"]];
+
+/// A fault. Lasting faults sort first, so that the others happen during them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
-    FullDisk(usize),
+    FullDisk(Id),
     ReceiverDown,
     PacketLoss,
-    Partition(usize),
-    WrongClock(usize, i64),
-    Restart(usize),
-    RestartDistributor,
-    Kill(usize),
+    /// Of a generator or a zone.
+    Cut(&'static [Id], Direction, Peers, Traffic),
+    WrongClock(Id, i64),
+    Restart(Id),
+    /// Of a generator or a zone, which starts again at once.
+    Kill(&'static [Id]),
+    /// The same until the end of the round.
+    Outage(&'static [Id]),
     /// It is last, because a frozen process cannot be stopped.
-    Freeze(usize),
+    Freeze(Id),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Direction {
+    To,
+    From,
+    Both,
+}
+
+/// The other side of a cut.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Peers {
+    AllNodes,
+    Generators,
 }
 
 struct Soak {
-    cluster: Cluster,
-    network: Network,
-    clocks: Vec<FakeClock>,
-    /// Possibly duplicated spans that stopped distributors have reported.
-    reported_earlier: u64,
+    cluster: Scenario,
+    /// A second receiver, which checks the protocol more strictly than Prometheus.
+    sink: RemoteWriteSink,
+    clocks: BTreeMap<Id, FakeClock>,
+    _overrides: NamedTempFile,
 }
 
 #[test]
-fn only_a_failed_generator_loses_spans() -> anyhow::Result<()> {
+fn only_a_crash_loses_spans_without_a_report() -> anyhow::Result<()> {
     let duration = env::var("SPANMILL_SOAK_DURATION");
     let duration = duration.map_or(Ok(Duration::ZERO), |text| humantime::parse_duration(&text))?;
     let seed = env::var("SPANMILL_SOAK_SEED").map_or(Ok(1), |text| text.parse())?;
     Network::run(async |network| {
         let mut soak = Soak::start(network).await?;
         let (mut random, start) = (Xoshiro256PlusPlus::seed_from_u64(seed), Instant::now());
-        soak.round([Fault::FullDisk(1), Fault::Restart(1)], 2)
+        soak.round([Fault::FullDisk("g2"), Fault::Restart("g2")], 2)
             .await?;
+        let cut = Fault::Cut(ZONES[0], Direction::To, Peers::AllNodes, Traffic::Grpc);
+        soak.round([cut, Fault::Outage(&["g1"])], 2).await?;
         while start.elapsed() < duration {
             let mut faults = [(); 2].map(|()| Fault::random(&mut random));
             faults.sort();
-            if faults[0] != faults[1] {
+            if faults[0].allows(faults[1]) {
                 let round = soak.round(faults, random.random_range(2..8)).await;
                 round.with_context(|| format!("seed {seed}: {faults:?}"))?;
             }
         }
-        soak.cluster.stop_nodes().await?;
-        soak.cluster
-            .generators
+        soak.cluster.stop().await?;
+        GENERATORS
             .iter()
-            .try_for_each(|node| shell(node, "umount data"))
+            .try_for_each(|id| shell(soak.cluster.node(id), "umount data"))
     })
 }
 
 impl Fault {
     fn random(random: &mut Xoshiro256PlusPlus) -> Self {
-        let generator = random.random_range(0..3);
-        match random.random_range(0..12) {
+        let generator = GENERATORS.choose(random).unwrap();
+        let group = if random.random_ratio(1, 3) {
+            *ZONES.choose(random).unwrap()
+        } else {
+            slice::from_ref(generator)
+        };
+        match random.random_range(0..20) {
             0 | 1 => Self::FullDisk(generator),
             2 => Self::ReceiverDown,
             3 => Self::PacketLoss,
-            4 => Self::Partition(generator),
-            5 => Self::WrongClock(generator, 7200),
-            6 => Self::WrongClock(generator, -7200),
-            7 | 8 => Self::Restart(generator),
-            9 => Self::RestartDistributor,
-            10 => Self::Kill(generator),
-            _ => Self::Freeze(generator),
+            4 => Self::WrongClock(generator, 7200),
+            5 => Self::WrongClock(generator, -7200),
+            6 | 7 => Self::Restart(generator),
+            8 => Self::Restart("d2"),
+            9 => Self::Kill(group),
+            10 | 11 => Self::Outage(group),
+            12 => Self::Freeze(generator),
+            _ => Self::Cut(
+                group,
+                *[Direction::To, Direction::From, Direction::Both]
+                    .choose(random)
+                    .unwrap(),
+                *[Peers::AllNodes, Peers::Generators].choose(random).unwrap(),
+                *[Traffic::All, Traffic::Gossip, Traffic::Grpc]
+                    .choose(random)
+                    .unwrap(),
+            ),
+        }
+    }
+
+    /// Returns whether `next` can happen during this fault.
+    fn allows(self, next: Self) -> bool {
+        match self {
+            Self::Outage(ids) => !ids.iter().any(|id| next.impairs(id)),
+            _ => self != next,
+        }
+    }
+
+    /// Returns whether a generator may be unable to work during this fault.
+    fn impairs(self, generator: Id) -> bool {
+        match self {
+            // A home with a full disk keeps its tenants, and their samples wait in memory.
+            Self::FullDisk(_) | Self::ReceiverDown => true,
+            Self::PacketLoss => false,
+            Self::Cut(ids, ..) | Self::Kill(ids) | Self::Outage(ids) => ids.contains(&generator),
+            Self::WrongClock(id, _) | Self::Restart(id) | Self::Freeze(id) => id == generator,
         }
     }
 }
 
 impl Soak {
     /// Starts a cluster in which each generator has a small disk and its own clock.
-    async fn start(mut network: Network) -> anyhow::Result<Self> {
-        let mut cluster = Cluster::start_with(&mut network, SETTINGS, &binary("spanmill")?).await?;
+    async fn start(network: Network) -> anyhow::Result<Self> {
+        let sink = RemoteWriteSink::start_at(network.own_address(), Faults::new()).await?;
         // A generator that restarts while the receiver is down sends its samples late.
-        cluster.sink.accept_late_samples();
-        let mut clocks = Vec::new();
-        for node in &mut cluster.generators {
+        sink.accept_late_samples();
+        let overrides = NamedTempFile::new()?;
+        fs::write(&overrides, OVERRIDES)?;
+        let path = overrides.path().display();
+        let layout = Layout {
+            zones: &[ZONES[0], ZONES[1], ZONES[2], &["d1", "d2"]],
+            settings: &format!("{SETTINGS}overrides: {{per_tenant_override_config: '{path}'}}"),
+            second_receiver: Some(&sink.url()),
+        };
+        let mut cluster = Scenario::start(network, layout).await?;
+        let mut clocks = BTreeMap::new();
+        for id in GENERATORS {
+            let node = cluster.node(id);
             node.stop().await?;
             shell(
                 node,
@@ -107,150 +181,104 @@ impl Soak {
             )?;
             let clock = FakeClock::new()?;
             node.set_environment(clock.environment());
-            clocks.push(clock);
+            clocks.insert(*id, clock);
             node.begin()?;
             node.ready().await?;
         }
-        cluster.wait_for_generators(3).await?;
+        cluster.wait_until_healthy().await?;
         Ok(Self {
             cluster,
-            network,
+            sink,
             clocks,
-            reported_earlier: 0,
+            _overrides: overrides,
         })
     }
 
     /// Causes faults with `seconds` after each, repairs them, and compares what was sent and counted.
     async fn round(&mut self, faults: [Fault; 2], seconds: u64) -> anyhow::Result<()> {
-        let (before, reported_before) = (self.counted(), self.reported().await?);
-        let addresses = self.cluster.addresses();
-        let ((), sent) = Clients::during(addresses, async |clients| {
-            clients.more(BETWEEN).await?;
-            for fault in faults {
-                self.cause(fault).await?;
-                sleep(Duration::from_secs(seconds)).await;
-            }
-            for fault in faults {
-                self.repair(fault).await?;
-            }
-            for node in &mut self.cluster.generators {
-                node.ready().await?;
-            }
-            self.cluster.wait_for_generators(3).await?;
-            clients.more(BETWEEN).await
-        })
-        .await?;
-        let may_lose = faults.iter().any(|fault| {
-            matches!(
-                fault,
-                Fault::Kill(_) | Fault::Freeze(_) | Fault::Partition(_)
-            )
-        });
-        let counted = eventually("all spans at the receiver", || async {
-            let earlier = self.counted();
-            // Two collections; after a kill, also the longest back-off of remote write.
-            sleep(Duration::from_secs(if may_lose { 7 } else { 2 })).await;
-            let counted = self.counted() - before;
-            let is_final = counted == earlier - before && (may_lose || counted >= sent.spans);
-            ensure!(is_final, "{counted} of {} spans", sent.spans);
-            Ok(counted)
-        })
-        .await?;
-        let (lost, twice) = (
-            sent.spans.saturating_sub(counted),
-            counted.saturating_sub(sent.spans),
-        );
-        let reported = self.reported().await? - reported_before;
-        eprintln!(
-            "{faults:?}: {} sent, {lost} lost, {twice} twice, {reported} reported as possibly twice",
-            sent.spans
-        );
-        ensure!(
-            twice <= reported,
-            "spans were counted twice without a report"
-        );
-        self.cluster.sink.check_protocol()
+        eprintln!("round: {faults:?}, {seconds} s each");
+        self.cluster.start_load(TENANTS).await?;
+        for fault in faults {
+            self.cause(fault).await?;
+            sleep(Duration::from_secs(seconds)).await;
+        }
+        let working = GENERATORS
+            .iter()
+            .filter(|id| !faults.iter().any(|fault| fault.impairs(id)));
+        if 2 * working.count() > GENERATORS.len() {
+            let progress = self.cluster.counts_after(Duration::ZERO).await;
+            progress.context("during the faults")?;
+        }
+        for fault in faults {
+            self.repair(fault).await?;
+        }
+        self.cluster.wait_until_healthy().await?;
+        self.cluster.counts_after(Duration::ZERO).await?;
+        self.cluster.judge().await?;
+        self.sink.check_protocol()
     }
 
     async fn cause(&mut self, fault: Fault) -> anyhow::Result<()> {
-        let generators = &mut self.cluster.generators;
+        let cluster = &mut self.cluster;
         match fault {
-            Fault::FullDisk(number) => {
+            Fault::FullDisk(id) => {
                 let filled = fs::write(
-                    generators[number].directory().join("data/filler"),
+                    cluster.node(id).directory().join("data/filler"),
                     vec![1; 33 << 20],
                 );
                 ensure!(filled.is_err_and(|error| error.kind() == ErrorKind::StorageFull));
+                Ok(())
             }
-            Fault::ReceiverDown => self.cluster.sink.take_down(),
-            Fault::PacketLoss => self.network.drop("loss", "numgen random mod 100 < 5")?,
-            Fault::Partition(number) => {
-                let (node, test) = (
-                    generators[number].host().address(),
-                    self.network.own_address(),
-                );
-                for (one, other) in [("saddr", "daddr"), ("daddr", "saddr")] {
-                    self.network.drop(
-                        "partition",
-                        &format!("ip {one} {node} ip {other} != {test}"),
-                    )?;
+            Fault::ReceiverDown => {
+                self.sink.take_down();
+                cluster.prometheus.take_down().await
+            }
+            Fault::PacketLoss => cluster.network.drop("loss", "numgen random mod 100 < 5"),
+            Fault::Cut(ids, direction, peers, traffic) => {
+                let peers = match peers {
+                    Peers::AllNodes => cluster.nodes_except(ids),
+                    Peers::Generators => cluster.generators_except(ids),
+                };
+                match direction {
+                    Direction::To => cluster.cut(ids, &peers, traffic),
+                    Direction::From => cluster.cut(&peers, ids, traffic),
+                    Direction::Both => cluster.split(ids, &peers, traffic),
                 }
             }
-            Fault::WrongClock(number, seconds) => self.clocks[number].set_ahead(seconds)?,
-            // The other fault can keep the generator from becoming ready.
-            Fault::Restart(number) => {
-                generators[number].stop().await?;
-                generators[number].begin()?;
+            Fault::WrongClock(id, seconds) => self.clocks[id].set_ahead(seconds),
+            Fault::Restart(id) => self.restart(&[id]).await,
+            Fault::Kill(ids) => {
+                cluster.crash(ids).await?;
+                self.restart(ids).await
             }
-            Fault::RestartDistributor => {
-                let before = self.cluster.possibly_duplicated().await?;
-                self.cluster.distributors[1].stop().await?;
-                self.cluster.distributors[1].begin()?;
-                self.cluster.distributors[1].ready().await?;
-                self.reported_earlier +=
-                    before.saturating_sub(self.cluster.possibly_duplicated().await?);
-            }
-            Fault::Kill(number) => {
-                generators[number].kill().await?;
-                generators[number].begin()?;
-            }
-            Fault::Freeze(number) => generators[number].signal("STOP").await?,
+            Fault::Outage(ids) => cluster.crash(ids).await,
+            Fault::Freeze(id) => cluster.node(id).signal("STOP").await,
         }
-        Ok(())
     }
 
     async fn repair(&mut self, fault: Fault) -> anyhow::Result<()> {
-        let generators = &self.cluster.generators;
+        let cluster = &mut self.cluster;
         match fault {
-            Fault::FullDisk(number) => shell(&generators[number], "rm data/filler"),
-            Fault::ReceiverDown => self.cluster.sink.bring_up().await,
-            Fault::PacketLoss => self.network.stop_dropping("loss"),
-            Fault::Partition(_) => self.network.stop_dropping("partition"),
-            Fault::WrongClock(number, _) => self.clocks[number].set_ahead(0),
-            Fault::Freeze(number) => generators[number].signal("CONT").await,
-            Fault::Restart(_) | Fault::RestartDistributor | Fault::Kill(_) => Ok(()),
-        }
-    }
-
-    async fn reported(&self) -> anyhow::Result<u64> {
-        Ok(self.reported_earlier + self.cluster.possibly_duplicated().await?)
-    }
-
-    /// Returns the spans at the receiver. As in PromQL's `increase()`, a counter that falls began at 0 again.
-    fn counted(&self) -> u64 {
-        let received = self.cluster.sink.received();
-        let mut spans = 0.0;
-        for series in received
-            .every_series()
-            .filter(|series| series.name == "traces_spanmetrics_calls_total")
-        {
-            let mut last = 0.0;
-            for (_, value) in series.points.iter().filter(|(_, value)| !value.is_nan()) {
-                spans += if *value < last { *value } else { value - last };
-                last = *value;
+            Fault::FullDisk(id) => shell(cluster.node(id), "rm data/filler"),
+            Fault::ReceiverDown => {
+                self.sink.bring_up().await?;
+                cluster.prometheus.bring_up().await
             }
+            Fault::PacketLoss => cluster.network.stop_dropping("loss"),
+            Fault::Cut(..) => cluster.heal(),
+            Fault::WrongClock(id, _) => self.clocks[id].set_ahead(0),
+            Fault::Outage(ids) => self.restart(ids).await,
+            Fault::Freeze(id) => cluster.node(id).signal("CONT").await,
+            Fault::Restart(_) | Fault::Kill(_) => Ok(()),
         }
-        spans as u64
+    }
+
+    /// Restarts nodes without waiting, because the other fault can keep them from becoming ready.
+    async fn restart(&mut self, ids: &[Id]) -> anyhow::Result<()> {
+        for id in ids {
+            self.cluster.restart_with(id, "{}").await?;
+        }
+        Ok(())
     }
 }
 
