@@ -20,7 +20,7 @@
 //! | `Walk` | reads a table a few slots at a time, so that pushes do not wait for the lock |
 //!
 //! Each reader has a module: `collect` for remote write, `scrape`, `snapshot` for restarts,
-//! `increments` for the helpers in a cluster, and `counter_increase` and `survey` for the web pages.
+//! `increments` and `difference` for clusters, and `counter_increase` and `survey` for the web pages.
 //! A new limit is checked in `limits.rs`; CONTRIBUTING.md names the files of its setting.
 
 mod allocation_size;
@@ -29,6 +29,7 @@ mod bucket_changes;
 mod collect;
 mod common_metrics;
 mod counter_increase;
+mod difference;
 mod exemplars;
 mod fingerprint;
 mod hyperloglog;
@@ -51,6 +52,7 @@ mod walk;
 pub use binary_format::RestoreError;
 pub use collect::{CollectStats, Collection};
 pub use counter_increase::{Baseline, Increase};
+pub use difference::increments_between;
 pub use exemplars::Consumer;
 pub use fingerprint::{KeyHasher, LaneKey};
 pub use hyperloglog::{Cardinality, RecentCardinality};

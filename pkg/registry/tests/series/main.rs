@@ -18,6 +18,7 @@ use spanmill_registry::{
     MetricKind, Registry, Schema, TableId, Update,
 };
 
+mod difference;
 mod exemplars;
 mod increments;
 mod replaced_tables;

@@ -1,0 +1,259 @@
+//! The difference between two snapshots of one registry, as increments.
+//!
+//! A replaced home sends it to its successor. Where the snapshots do not show whether counts are
+//! new, they are left out: a receiver must never get a span twice.
+
+use std::ops::Range;
+
+use parking_lot::Mutex;
+use telemetry::Expected;
+
+use crate::binary_format::RestoreError;
+use crate::bucket_changes::rebucket;
+use crate::common_metrics::CommonMetrics;
+use crate::fingerprint::hash_labels;
+use crate::limits::Limits;
+use crate::native_histogram::{Histogram, NO_PAGES, coarser};
+use crate::schema::{Column, MetricKind, NativeColumn, Schema, cells_at};
+use crate::slots::{Slot, SlotHead, SlotMut, SlotState};
+use crate::snapshot::{self, Snapshot, SnapshotHeader};
+use crate::table::Table;
+use crate::tables::Tables;
+
+/// The largest relative difference between two sums of the same fractional weights that still
+/// counts as a rounding error. Merging buckets changes the order of the additions.
+const ROUNDING: f64 = 1e-13;
+
+/// Returns what a cumulative registry has counted between two of its snapshots, as a snapshot for
+/// [`Registry::add_increments`](crate::Registry::add_increments) with the header of `later`.
+/// Returns `None` if that is nothing.
+///
+/// `earlier` may be empty, or the snapshot from which the registry was restored. No table may be
+/// replaced while it is saved, because it would lack the series of that table.
+///
+/// The result lacks counts that the registry itself no longer has: those of ended series, and those
+/// of a native histogram before its restart. A gauge is included if it is new or has another value.
+///
+/// # Errors
+///
+/// [`RestoreError`] if a snapshot is damaged, or if they belong to different tenants.
+pub fn increments_between(earlier: &[u8], later: &[u8]) -> Result<Option<Vec<u8>>, RestoreError> {
+    let (header, mut tables) = read(later)?;
+    if !earlier.is_empty() {
+        let (earlier_header, earlier) = read(earlier)?;
+        if earlier_header.tenant != header.tenant {
+            return Err(RestoreError::damaged("it belongs to another tenant"));
+        }
+        for table in &mut tables.list {
+            for old in &earlier.list {
+                subtract_table(table, old);
+            }
+        }
+    }
+    let mut bytes = Vec::new();
+    let stats = snapshot::write(&Mutex::new(tables), &header, &mut bytes, |_, _, _| {})
+        .map_err(RestoreError::Read)?;
+    Ok((stats.entities > 0).then_some(bytes))
+}
+
+fn read(bytes: &[u8]) -> Result<(SnapshotHeader, Tables), RestoreError> {
+    let snapshot = Snapshot::open(bytes)?;
+    let header = snapshot.header().clone();
+    let mut tables = Tables::new(Limits::default(), true);
+    snapshot.read_into(&mut tables, 0)?;
+    Ok((header, tables))
+}
+
+/// Subtracts the series of an earlier table from those that continue them.
+fn subtract_table(table: &mut Table, old: &Table) {
+    let (schema, slots) = (&table.schema, &mut table.slots);
+    let mut common = CommonMetrics::new(&old.schema, schema, Column::continues_as);
+    if common.columns.is_empty() {
+        return;
+    }
+    let is_replaced = !old.schema.has_series_of(schema);
+    let mut may_have_overflowed = false;
+    for before in old.slots.active(0..old.slots.len()) {
+        let labels = before.labels();
+        let after = slots.find(hash_labels(labels.as_bytes()), labels);
+        let may_have_ended =
+            after.is_none_or(|slot| slot.head.started_ms != before.head.started_ms);
+        may_have_overflowed |= may_have_ended && (is_replaced || before.head.collected == 0);
+        let number = after
+            .filter(|slot| continues(slot.head, before.head))
+            .map(|slot| slot.number);
+        let Some(mut slot) = number.and_then(|number| slots.get_mut(number)) else {
+            continue;
+        };
+        subtract_slot(&mut slot, before, schema, &mut common);
+        if !has_changed(&slot, before, schema, &common) {
+            leave_out(slot);
+        }
+    }
+    // A replacement moves uncollected label sets that no longer fit to overflow series, with all
+    // their earlier counts. A snapshot does not show to which ones.
+    if may_have_overflowed {
+        slots.for_each(0..slots.len(), |slot| {
+            if slot.head.is_overflow {
+                leave_out(slot);
+            }
+        });
+    }
+}
+
+/// Returns whether a slot may contain the counts of an earlier one with its labels. Only ending and
+/// beginning again makes the start later. A replacement under a clock that is behind makes it earlier.
+fn continues(later: &SlotHead, earlier: &SlotHead) -> bool {
+    later.started_ms <= earlier.started_ms
+}
+
+fn leave_out(slot: SlotMut<'_>) {
+    slot.head.state = SlotState::Admitted;
+}
+
+/// Subtracts the counts of `before`, and removes its exemplars. Gauges keep their values.
+fn subtract_slot(
+    slot: &mut SlotMut<'_>,
+    before: Slot<'_>,
+    schema: &Schema,
+    common: &mut CommonMetrics<'_>,
+) {
+    for (from, to) in &common.columns {
+        let old = cells_at(before.row(), &from.plain_cells());
+        let cells = cells_mut(slot.row, to.plain_cells());
+        if let Some((old_bounds, bounds)) = from.metric.kind.bounds().zip(to.metric.kind.bounds()) {
+            let rebucketed = cells_mut(&mut common.row, to.plain_cells());
+            rebucket((old_bounds, old), (bounds, rebucketed));
+            subtract_classic(cells, rebucketed);
+        } else if to.metric.kind == MetricKind::Counter {
+            subtract_cells(cells, old);
+        }
+    }
+    let natives = schema.natives().map(|native| {
+        let histogram = slot.natives.get(slot.number, native.place);
+        let buckets: Vec<_> = slot.natives.buckets(histogram).collect();
+        (native, histogram, buckets)
+    });
+    let natives: Vec<_> = natives.collect();
+    let exemplars = slot.exemplars.list(slot.head.exemplars).filter(|entry| {
+        entry.received_by == 0 && before.exemplars().all(|old| old.exemplar != entry.exemplar)
+    });
+    let exemplars: Vec<_> = exemplars.copied().collect();
+    slot.clear_details();
+    for entry in exemplars {
+        slot.set_exemplar(entry.cell, entry.exemplar, entry.sequence);
+    }
+    for (native, mut histogram, mut buckets) in natives {
+        let cells = cells_mut(slot.row, native.cells.clone());
+        if let Some((from, _)) = common.natives().find(|(_, to)| to.place == native.place)
+            && subtract_native((native, histogram), cells, &mut buckets, (from, before)).is_none()
+        {
+            cells.fill(0.0);
+            buckets.clear();
+        }
+        histogram.pages = NO_PAGES;
+        slot.natives
+            .restore(slot.number, native.place, histogram, &buckets);
+    }
+}
+
+fn subtract_cells(cells: &mut [f64], old: &[f64]) {
+    for (cell, old) in cells.iter_mut().zip(old) {
+        *cell = (*cell - old).max(0.0);
+    }
+}
+
+/// Subtracts a classic histogram with the same bounds.
+fn subtract_classic(cells: &mut [f64], old: &[f64]) {
+    let ([buckets @ .., sum], [old_buckets @ .., old_sum]) = (&mut *cells, old) else {
+        return;
+    };
+    // If the bounds have changed more than once, earlier observations may be in higher buckets than
+    // in `old`. So what a bucket lacks is taken from the next one.
+    let mut lacking = 0.0;
+    for (bucket, old) in buckets.iter_mut().zip(old_buckets) {
+        let change = change(*bucket, old + lacking);
+        (*bucket, lacking) = (change.max(0.0), (-change).max(0.0));
+    }
+    *sum = (*sum - old_sum).max(0.0);
+    // The histogram of an overflow series can begin again without its label set.
+    let has_fallen = lacking > ROUNDING * old_buckets.iter().sum::<f64>();
+    if has_fallen || buckets.iter().all(|bucket| *bucket == 0.0) {
+        cells.fill(0.0);
+    }
+}
+
+/// Subtracts a native histogram of `before` from `cells` and `buckets`. Returns `None` if they have
+/// neither restarted nor contain it.
+fn subtract_native(
+    (native, histogram): (&NativeColumn, Histogram),
+    cells: &mut [f64],
+    buckets: &mut Vec<(i32, f64)>,
+    (from, before): (&NativeColumn, Slot<'_>),
+) -> Option<()> {
+    let (old, old_buckets) = before.native(from);
+    if histogram.restarted_ms > old.restarted_ms {
+        return Some(());
+    }
+    subtract_cells(cells, cells_at(before.row(), &from.cells));
+    let has_whole_weights = matches!(cells, [_, _, fractional] if *fractional == 0.0);
+    // Without fractional weights the histogram is sent as integers, so no rounding error may remain.
+    let rounded = |count: f64| {
+        if has_whole_weights {
+            count.round()
+        } else {
+            count
+        }
+    };
+    if let [_, zero_count, _] = cells {
+        *zero_count = rounded(*zero_count);
+    }
+    let mut old_buckets = old_buckets.peekable();
+    if old_buckets.peek().is_none() {
+        return Some(());
+    }
+    let halvings =
+        u8::try_from(old.schema(from.buckets) - histogram.schema(native.buckets)).ok()?;
+    for (key, count) in buckets.iter_mut() {
+        let mut old_count = 0.0;
+        while let Some((_, part)) = old_buckets.next_if(|(old, _)| coarser(*old, halvings) == *key)
+        {
+            old_count += part;
+        }
+        *count = rounded(change(*count, old_count));
+    }
+    buckets.retain(|(_, count)| *count != 0.0);
+    (old_buckets.next().is_none() && buckets.iter().all(|(_, count)| *count > 0.0)).then_some(())
+}
+
+/// Returns the change of a bucket, or 0 if it is a rounding error.
+fn change(later: f64, earlier: f64) -> f64 {
+    let change = later - earlier;
+    if change.abs() <= ROUNDING * earlier {
+        0.0
+    } else {
+        change
+    }
+}
+
+/// Returns whether a slot has counts left after the subtraction, or a gauge with a new value.
+fn has_changed(
+    slot: &SlotMut<'_>,
+    before: Slot<'_>,
+    schema: &Schema,
+    common: &CommonMetrics<'_>,
+) -> bool {
+    schema.columns().iter().any(|column| {
+        let cells = cells_at(slot.row, &column.cells);
+        match common.columns.iter().find(|(_, to)| to.bit == column.bit) {
+            Some((from, _)) if column.metric.kind == MetricKind::Gauge => {
+                cells != cells_at(before.row(), &from.cells)
+            }
+            _ => cells.iter().any(|cell| *cell != 0.0),
+        }
+    })
+}
+
+fn cells_mut(row: &mut [f64], cells: Range<usize>) -> &mut [f64] {
+    row.get_mut(cells).expected().unwrap_or_default()
+}
