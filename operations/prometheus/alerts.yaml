@@ -199,7 +199,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} reaches fewer than half of the nodes, and writes no samples."
+          summary: "{{ $labels.instance }} gets no answers from a majority of the generators, and writes no samples."
 
       - alert: SpanmillTenantsWaitForHome
         expr: spanmill_generator_home_waiting_tenants > 0
@@ -215,13 +215,30 @@ groups:
         annotations:
           summary: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of the CPUs of {{ $labels.instance }}."
 
+      # increase() misses what a new node has counted before its first scrape. The parts with `unless` find that.
       - alert: SpanmillHomeLosesCounts
         expr: |
           increase(spanmill_generator_home_spans_lost_total[1h]) > 0
+            or (spanmill_generator_home_spans_lost_total > 0
+              unless last_over_time(spanmill_generator_home_spans_lost_total[1h] offset 1h))
             or increase(spanmill_generator_home_series_rejected_total[1h]) > 0
+            or (spanmill_generator_home_series_rejected_total > 0
+              unless last_over_time(spanmill_generator_home_series_rejected_total[1h] offset 1h))
         labels: {severity: warning}
         annotations:
-          summary: "Counted spans are missing in the series of a tenant. The log of {{ $labels.instance }} has the cause."
+          summary: "Counted spans may be missing in the series of a tenant. The log of {{ $labels.instance }} has the cause."
+
+      # A generator that has crashed cannot report its loss, so distributors do.
+      - alert: SpanmillSpansPossiblyLost
+        expr: |
+          sum by (job) (
+            (spanmill_distributor_generator_spans_possibly_lost_total > 0
+              unless last_over_time(spanmill_distributor_generator_spans_possibly_lost_total[1h] offset 1h))
+              or increase(spanmill_distributor_generator_spans_possibly_lost_total[1h]) > 0
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "A generator stopped answering. If it has crashed, about {{ $value | humanize }} acknowledged spans are lost."
 
       - alert: SpanmillSpansPossiblyDuplicated
         expr: sum by (job, tenant) (increase(spanmill_distributor_spans_possibly_duplicated_total[1h])) > 0

@@ -40,7 +40,9 @@ tests:
       - {series: 'spanmill_generator_home_lacks_quorum{job="spanmill", instance="a"}', values: "0x20 1 0x38"}
       - {series: 'spanmill_generator_home_waiting_tenants{job="spanmill", instance="a"}', values: "0x20 3 0x38"}
       - {series: 'spanmill_generator_tenant_load{job="spanmill", instance="a", tenant="t"}', values: "0.4x20 0.6x4 0.4x34"}
-      - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="a"}', values: "7x60"}
+      - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="a"}', values: "0x60"}
+      - {series: 'spanmill_generator_home_series_rejected_total{job="spanmill", instance="a"}', values: "0x60"}
+      - {series: 'spanmill_distributor_generator_spans_possibly_lost_total{job="spanmill", instance="a"}', values: "0x60"}
     promql_expr_test:
       - {expr: 'count(ALERTS) or vector(0)', eval_time: 60m, exp_samples: [{labels: "{}", value: 0}]}
 
@@ -51,6 +53,7 @@ tests:
       - {series: 'spanmill_generator_home_waiting_tenants{job="spanmill", instance="a"}', values: "3x60"}
       - {series: 'spanmill_generator_tenant_load{job="spanmill", instance="a", tenant="t"}', values: "0.6x60"}
       - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="a"}', values: "0x30 7x29"}
+      - {series: 'spanmill_distributor_generator_spans_possibly_lost_total{job="spanmill", instance="a"}', values: "0x30 7x29"}
       - {series: 'up{job="spanmill", instance="b"}', values: "0x60"}
       - {series: 'spanmill_generator_registry_collections_total{job="spanmill", instance="a", tenant="t"}', values: "9x60"}
       - {series: 'spanmill_generator_registry_active_series{job="spanmill", instance="a", tenant="t"}', values: "9x60"}
@@ -186,6 +189,7 @@ tests:
           - {labels: '{alertname="SpanmillTenantsWaitForHome"}', value: 1}
           - {labels: '{alertname="SpanmillTenantUsesHalfAGenerator"}', value: 1}
           - {labels: '{alertname="SpanmillHomeLosesCounts"}', value: 1}
+          - {labels: '{alertname="SpanmillSpansPossiblyLost"}', value: 1}
           - {labels: '{alertname="SpanmillSpansPossiblyDuplicated"}', value: 1}
           - {labels: '{alertname="SpanmillStrangersPush"}', value: 1}
           - {labels: '{alertname="SpanmillTenantsThrottled"}', value: 1}
@@ -203,3 +207,33 @@ tests:
           - {labels: '{alertname="SpanmillSpoolUnreadable"}', value: 1}
           - {labels: '{alertname="SpanmillForwarderLosesSpans"}', value: 1}
           - {labels: '{alertname="SpanmillOverridesReloadFailing"}', value: 1}
+
+  - name: losses alert for an hour, also those before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="old"}', values: "7x240"}
+      - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="scrapes-failed"}', values: "7x70 _x30 7x139"}
+      - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="new"}', values: "_x130 7x110"}
+      - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="restarted"}', values: "7x130 2x109"}
+      - {series: 'spanmill_generator_home_series_rejected_total{job="spanmill", instance="rejects"}', values: "0x130 3x109"}
+      - {series: 'spanmill_generator_home_series_rejected_total{job="spanmill", instance="new-rejects"}', values: "_x130 3x110"}
+      - {series: 'spanmill_distributor_generator_spans_possibly_lost_total{job="spanmill", instance="old"}', values: "9x240"}
+      - {series: 'spanmill_distributor_generator_spans_possibly_lost_total{job="spanmill", instance="new"}', values: "_x130 500x110"}
+      - {series: 'spanmill_distributor_generator_spans_possibly_lost_total{job="spanmill", instance="new-twice"}', values: "_x130 100x5 200x104"}
+    alert_rule_test:
+      - alertname: SpanmillSpansPossiblyLost
+        eval_time: 150m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: spanmill}
+            exp_annotations:
+              summary: "A generator stopped answering. If it has crashed, about 700 acknowledged spans are lost."
+    promql_expr_test:
+      - expr: 'count by (instance) (ALERTS{alertname="SpanmillHomeLosesCounts"})'
+        eval_time: 150m
+        exp_samples:
+          - {labels: '{instance="new"}', value: 1}
+          - {labels: '{instance="restarted"}', value: 1}
+          - {labels: '{instance="rejects"}', value: 1}
+          - {labels: '{instance="new-rejects"}', value: 1}
+      - {expr: ALERTS, eval_time: 120m, exp_samples: []}
+      - {expr: ALERTS, eval_time: 200m, exp_samples: []}
