@@ -1,5 +1,5 @@
 //! A cluster under load, each node on its own virtual host. Planned changes lose no spans and count
-//! none twice. Failures cost at most the samples of one collection.
+//! none twice. A crash costs at most the spans of one collection.
 
 #![allow(
     clippy::unwrap_used,
@@ -15,9 +15,11 @@ mod home_failures;
 mod homes;
 mod learned_targets;
 mod missing_processors;
+mod promises;
 mod random_faults;
 mod receiver_outage;
 mod removal;
+mod scenario;
 mod untrusted_senders;
 mod upgrade;
 

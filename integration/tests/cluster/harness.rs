@@ -179,7 +179,7 @@ impl Cluster {
             .await
     }
 
-    /// Returns the number of spans that generators lost because they were replaced as the home.
+    /// Returns the number of spans that replaced homes report as possibly lost.
     pub(crate) async fn lost_by_former_homes(&self) -> anyhow::Result<u64> {
         let mut sum = 0.0;
         for node in &self.generators {
@@ -236,8 +236,7 @@ pub(crate) fn under_load(
 }
 
 /// Does the same for tests in which a generator becomes unreachable. Requests without a response go
-/// to another generator. They are reported as possibly duplicated, and can count twice. That generator must
-/// not be the home, g1, unless the others can still call it.
+/// to another generator. They are reported as possibly duplicated, and can count twice. The home is g1.
 pub(crate) fn under_load_in_doubt(
     work: impl AsyncFnOnce(&mut Cluster, &mut Network, &Clients) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {

@@ -78,6 +78,13 @@ fn home_fails(
     })
 }
 
+/// Allows no loss: a replaced home that is alive sends its counts to its successor.
+async fn no_loss(cluster: &Cluster) -> anyhow::Result<u64> {
+    let lost = cluster.lost_by_former_homes().await?;
+    ensure!(lost == 0, "{lost} spans are reported as lost");
+    Ok(0)
+}
+
 #[test]
 fn killed_home_costs_one_interval_at_most() -> anyhow::Result<()> {
     home_fails(
@@ -126,8 +133,8 @@ fn frozen_home_writes_nothing_when_it_continues() -> anyhow::Result<()> {
     home_fails(
         async |cluster, _| cluster.generators[0].signal("STOP").await,
         async |cluster, _| cluster.generators[0].signal("CONT").await,
-        Cluster::lost_by_former_homes,
-        1.5,
+        no_loss,
+        0.0,
     )
 }
 
@@ -153,7 +160,7 @@ fn home_that_reaches_only_the_receiver_writes_nothing() -> anyhow::Result<()> {
             eventually("the warning", || async {
                 let log = home.log();
                 ensure!(
-                    log.contains("reaches fewer than half of the nodes"),
+                    log.contains("reaches no majority of the generators"),
                     "{log}"
                 );
                 Ok(())
@@ -161,12 +168,12 @@ fn home_that_reaches_only_the_receiver_writes_nothing() -> anyhow::Result<()> {
             .await?;
             let problems = home.ring().await?["problems"].to_string();
             ensure!(
-                problems.contains("g1 reaches fewer than half"),
+                problems.contains("g1 reaches no majority of the generators"),
                 "{problems}"
             );
             network.stop_dropping("partition")
         },
-        Cluster::lost_by_former_homes,
-        1.5,
+        no_loss,
+        0.0,
     )
 }
