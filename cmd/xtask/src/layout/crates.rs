@@ -24,6 +24,7 @@ const LEVELS: [&[&str]; 7] = [
         "pkg/binary-fields",
         "pkg/durable-files",
         "pkg/fixtures",
+        "pkg/homes",
         "pkg/manual",
         "pkg/model",
         "pkg/otlp",

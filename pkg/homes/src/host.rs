@@ -1,0 +1,100 @@
+//! What the state machine of a tenant needs from its generator: the series, the spool and the network.
+
+use bytes::Bytes;
+
+use crate::messages::{Increments, Request, Ticket};
+
+/// The series of one tenant on one generator.
+pub trait Host {
+    /// Returns whether the generator stops, or the tenant is being deleted.
+    fn is_closed(&self) -> bool;
+
+    /// Returns whether the settings give the tenant no processor.
+    fn lacks_processors(&self) -> bool;
+
+    /// Returns whether another home may write now. Receivers reject older samples after newer ones.
+    fn is_delivered(&self) -> bool;
+
+    /// Returns the time in milliseconds since the Unix epoch.
+    fn now_ms(&self) -> i64;
+
+    /// Returns a number that is higher than all before in this incarnation.
+    fn next_number(&mut self) -> u64;
+
+    /// Queues a request. Its answer or its failure must reach [`Step::answered`](crate::Step::answered).
+    fn send(&mut self, to: &str, request: Request, ticket: Ticket);
+
+    /// Continues a state, or starts at 0, and adds the helper's new counts. All samples follow `after_ms`.
+    /// Returns whether the state was continued; `None` if nothing has changed.
+    fn become_home(&mut self, state: Option<&Bytes>, after_ms: i64) -> Option<bool>;
+
+    /// Drops held samples, and counts further spans as increments. Returns the final state, if the series exist.
+    fn become_helper(&mut self) -> Option<Snapshot>;
+
+    /// Holds the samples of a collection, and the scrapes that wait. Returns whether there are any.
+    fn hold(&mut self, collection: Option<Collection>) -> bool;
+
+    /// Returns the state of a home. Its values are at least those of the held samples.
+    fn snapshot(&mut self) -> Snapshot;
+
+    /// Passes the held samples to receivers and scrapes. `has_copy` says whether a crash now would keep them.
+    fn write(&mut self, has_copy: bool);
+
+    /// Returns whether a helper has counts that were not taken yet.
+    fn has_counts(&self) -> bool;
+
+    /// Returns whether these should not wait for their interval.
+    fn has_urgent_counts(&self) -> bool;
+
+    /// Removes and returns the counts of a helper, with the number of their spans.
+    fn take_counts(&mut self) -> Option<(Bytes, u64)>;
+
+    /// Adds counts from a generator to the series of a home.
+    fn add_counts(&mut self, source: &str, increments: &Increments);
+
+    /// Returns the counts of some `spans` that the later of two states has in addition, if there are any.
+    fn counts_between(&mut self, earlier: &Bytes, later: &Bytes, spans: u64) -> Option<Bytes>;
+
+    /// Counts and logs an event.
+    fn report(&mut self, event: Event<'_>);
+}
+
+/// The kind of a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Collection {
+    /// A sample of each series.
+    Regular,
+    /// The last samples, and the end of each series.
+    End,
+}
+
+/// The series of a home at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    /// The series.
+    pub body: Bytes,
+    /// The number of spans since the previous snapshot.
+    pub spans: u64,
+    /// The time of the newest sample, in milliseconds since the Unix epoch.
+    pub last_sample_ms: i64,
+}
+
+/// Something that an operator may want to know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event<'a> {
+    /// The role has changed.
+    Transition {
+        /// The name of the transition.
+        name: &'static str,
+        /// The highest known term.
+        term: u64,
+        /// The generator that caused it, if there is one.
+        peer: Option<&'a str>,
+    },
+    /// The tenant had series, but the new home cannot show that a state is the newest.
+    StartedInDoubt,
+    /// Samples were written although no other generator took their copy.
+    WrittenWithoutCopy,
+    /// This number of spans may be in no series, and will not be sent again.
+    PossiblyLost(u64),
+}

@@ -1,0 +1,360 @@
+//! The generator as the home. Each collection is a *round*: one generator gets a copy of the state, then a quorum
+//! gets its mark, and only then receivers get the samples.
+//!
+//! The copy comes first, so that a single crash leaves no mark without its state.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::poll::Poll;
+use super::{Role, Step, Tenant, Tenure, Vote, send};
+use crate::host::{Collection, Event};
+use crate::limits::{COPY_TIMEOUT, PATIENCE, RETRY_PAUSE, STATE_PATIENCE};
+use crate::messages::{Answer, Kind, Mark, Outcome, State, Ticket, Version};
+use crate::roster::NodeId;
+use crate::view::View;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Home {
+    tenure: Tenure,
+    /// The last version that a quorum has confirmed.
+    pub(super) published: Version,
+    /// The last epoch in which a quorum has shown that this is still the home.
+    proven_epoch: u64,
+    /// The epoch in the last mark that a quorum has.
+    announced_epoch: u64,
+    round: Option<Round>,
+    /// The collection that is due, and since when.
+    due: Option<(Collection, Duration)>,
+    /// Whether a copy or a poll is due, even without a collection.
+    needs_copy: bool,
+    pub(super) needs_poll: bool,
+    /// The id and incarnation of the generator that was the best place for the last copy, and of the one that has it.
+    best_holder: Option<(NodeId, u64)>,
+    holder: Option<(NodeId, u64)>,
+    /// The generators that may have a copy.
+    holders: BTreeSet<NodeId>,
+    /// No round starts before this time, so that an agreed claim finds the home ready.
+    pub(super) moves_until: Duration,
+    has_ended: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Round {
+    poll: Poll,
+    copy: Copying,
+    has_samples: bool,
+    /// The number of copies that have failed.
+    failures: usize,
+    started: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Copying {
+    /// The round repeats the last mark, or ends the series.
+    Unneeded,
+    DueAt(Duration),
+    SentTo(NodeId),
+    Confirmed,
+    Failed,
+}
+
+impl Home {
+    pub(super) fn new(
+        term: u64,
+        epoch: u64,
+        continued: Option<State>,
+        holders: BTreeSet<NodeId>,
+    ) -> Self {
+        Self {
+            tenure: Tenure::begin(term, continued),
+            proven_epoch: epoch,
+            announced_epoch: epoch,
+            holders,
+            ..Self::default()
+        }
+    }
+
+    /// Collects at once. The previous home may have missed a collection, and waits to hear what was continued.
+    pub(super) fn catch_up(&mut self, now: Duration) {
+        (self.due, self.needs_copy) = (Some((Collection::Regular, now)), true);
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        let is_due = self.due.is_some() || self.needs_copy || self.needs_poll;
+        self.round.is_some() || is_due && !self.has_ended
+    }
+
+    pub(super) fn is_unpublished(&self) -> bool {
+        self.published == Version::default() && self.round.is_none()
+    }
+
+    pub(super) fn ancestry(&self) -> Vec<Version> {
+        self.state().ancestry
+    }
+
+    /// Returns the newest state, with the newest proof.
+    fn state(&self) -> State {
+        let mut state = self.tenure.states.last().cloned().unwrap_or_default();
+        state.mark.epoch = self.proven_epoch;
+        state
+    }
+
+    pub(super) fn check_invariants(&self, vote: &Vote) {
+        debug_assert_eq!(self.tenure.term(), vote.promised);
+        debug_assert!(self.published <= vote.mark.version);
+        debug_assert!(vote.mark.version <= self.state().mark.version);
+        debug_assert!(
+            (1..=1 + usize::from(self.round.is_some())).contains(&self.tenure.states.len())
+        );
+    }
+}
+
+impl Tenant {
+    /// Returns whether the home still needs the voters of earlier epochs to prove its state.
+    pub fn needs_earlier_voters(&self, view: &View) -> bool {
+        matches!(&self.role, Role::Home(home) if home.announced_epoch != view.epoch() && !home.has_ended)
+    }
+}
+
+impl<'a> Step<'a> {
+    /// Lets the home collect as soon as it can. Without a `collection` it only confirms its state, for scrapes.
+    pub fn collect(&mut self, collection: Option<Collection>) {
+        let Role::Home(home) = &mut self.tenant.role else {
+            return;
+        };
+        match (collection, home.due) {
+            (None, _) => home.needs_copy = true,
+            (Some(Collection::Regular), Some(_)) => {}
+            (Some(collection), _) => home.due = Some((collection, self.now)),
+        }
+        self.advance_home();
+        self.tenant.check_invariants();
+    }
+
+    /// Home to Helper. The final state stays here until a successor says what it has continued.
+    pub fn step_down(&mut self, peer: Option<&str>) {
+        if self.tenant.is_home()
+            && let Role::Home(mut home) = self.transition("step down", Role::Helper, peer)
+            && let Some(snapshot) = self.host.become_helper()
+        {
+            home.tenure.add(snapshot, home.proven_epoch);
+            if home.has_ended {
+                self.report_lost(home.tenure.unwritten_spans());
+            } else {
+                self.keep(home.tenure);
+            }
+        }
+    }
+
+    /// Returns whether this is a working home that does not let a generator take the tenant now.
+    pub(super) fn keeps_tenant_from(&self, generator: &str, lacks_processors: bool) -> bool {
+        let Role::Home(home) = &self.tenant.role else {
+            return false;
+        };
+        let is_better = if lacks_processors == self.host.lacks_processors() {
+            self.other_first().is_some_and(|first| first == generator)
+        } else {
+            !lacks_processors
+        };
+        self.view.own.has_quorum && !(is_better && home.round.is_none() && self.host.is_delivered())
+    }
+
+    /// Returns the generators that can keep a copy, best first: those that stay, in another zone, by the order.
+    fn holders(&self) -> Vec<(&'a NodeId, u64)> {
+        let view = self.view;
+        let mut peers: Vec<_> = view
+            .peers
+            .iter()
+            .filter(|(_, peer)| !peer.is_leaving)
+            .collect();
+        peers.sort_by_cached_key(|(id, peer)| {
+            let place = self.order.iter().position(|other| other == *id);
+            (
+                !peer.has_quorum,
+                peer.zone == view.own.zone,
+                place.unwrap_or(usize::MAX),
+            )
+        });
+        peers
+            .into_iter()
+            .map(|(id, peer)| (id, peer.incarnation))
+            .collect()
+    }
+
+    pub(super) fn advance_home(&mut self) {
+        let holders = self.holders();
+        self.start_round(&holders);
+        self.advance_round(&holders);
+    }
+
+    fn start_round(&mut self, holders: &[(&NodeId, u64)]) {
+        let (view, now) = (self.view, self.now);
+        let Role::Home(home) = &mut self.tenant.role else {
+            return;
+        };
+        if home.round.is_some() || home.has_ended {
+            return;
+        }
+        let best = holders
+            .first()
+            .map(|(id, incarnation)| ((*id).clone(), *incarnation));
+        let is_gone = |(id, incarnation): &(NodeId, u64)| !holders.contains(&(id, *incarnation));
+        home.needs_poll |= home.announced_epoch != view.epoch();
+        home.needs_copy |= if home.is_unpublished() {
+            home.needs_poll
+        } else {
+            best.is_some()
+                && (best != home.best_holder || home.holder.as_ref().is_some_and(is_gone))
+        };
+        let is_late = home.due.is_some_and(|(_, since)| now >= since + PATIENCE);
+        if !home.has_work() || !view.own.has_quorum || now < home.moves_until && !is_late {
+            return;
+        }
+        let collection = home.due.take().map(|(collection, _)| collection);
+        home.has_ended = collection == Some(Collection::End);
+        let has_samples = self.host.hold(collection);
+        let has_state = std::mem::take(&mut home.needs_copy) || has_samples || home.has_ended;
+        if !std::mem::take(&mut home.needs_poll) && !has_state {
+            return;
+        }
+        if has_state {
+            home.tenure.add(self.host.snapshot(), home.proven_epoch);
+            (home.best_holder, home.holder) = (best, None);
+        }
+        let has_copy = has_state && !home.has_ended;
+        home.round = Some(Round {
+            poll: Poll::new(self.host, view, now),
+            copy: if has_copy {
+                Copying::DueAt(now)
+            } else {
+                Copying::Unneeded
+            },
+            has_samples,
+            failures: 0,
+            started: now,
+        });
+    }
+
+    fn advance_round(&mut self, holders: &[(&NodeId, u64)]) {
+        let (view, now) = (self.view, self.now);
+        let Role::Home(home) = &mut self.tenant.role else {
+            return;
+        };
+        let state = home.state();
+        let Some(round) = &mut home.round else { return };
+        let is_interrupted = round.poll.epoch != view.epoch() || !view.own.has_quorum;
+        if is_interrupted {
+            (round.poll, round.started, round.failures) = (Poll::new(self.host, view, now), now, 0);
+            if let Copying::SentTo(_) = round.copy {
+                round.copy = Copying::DueAt(now);
+            }
+        }
+        if !view.own.has_quorum {
+            return;
+        }
+        if let Copying::DueAt(at) = round.copy
+            && at <= now
+        {
+            // The mark alone is enough to write. It keeps the next home from continuing an older copy.
+            let gives_up =
+                round.failures >= 2 && now >= round.started + 2 * COPY_TIMEOUT && !view.is_mixed;
+            round.copy = match holders.get(round.failures % holders.len().max(1)) {
+                Some((to, _)) if !gives_up => {
+                    home.holders.insert((*to).clone());
+                    home.tenure.shared = state.mark.version.number;
+                    send(
+                        self.host,
+                        view,
+                        to,
+                        Kind::Copy(state.clone()),
+                        Ticket::Copy(round.poll.number),
+                    );
+                    Copying::SentTo((*to).clone())
+                }
+                _ => Copying::Failed,
+            };
+        }
+        if let Copying::DueAt(_) | Copying::SentTo(_) = round.copy {
+            return;
+        }
+        let poll = &mut round.poll;
+        if poll.has_quorum(view) && view.is_covered_since(home.proven_epoch, &poll.accepted) {
+            self.publish(state.mark);
+        } else if poll.is_over(view, STATE_PATIENCE, now) && view.is_settled {
+            // The missing voters could have elected another home.
+            self.step_down(None);
+        } else {
+            poll.ask(
+                &poll.missing(view),
+                &Kind::Mark(state.mark),
+                self.host,
+                view,
+                now,
+            );
+        }
+    }
+
+    pub(super) fn round_answered(&mut self, by: &str, poll: u64, is_copy: bool, answer: &Answer) {
+        let Role::Home(home) = &mut self.tenant.role else {
+            return;
+        };
+        let Some(round) = home
+            .round
+            .as_mut()
+            .filter(|round| round.poll.number == poll)
+        else {
+            return;
+        };
+        if answer.outcome == Outcome::Rejected {
+            self.step_down(Some(by));
+            return self.note_home(answer.home.clone().or_else(|| Some(by.to_owned())));
+        }
+        round.poll.record(by, answer, self.now);
+        if is_copy && answer.outcome == Outcome::Accepted {
+            round.copy = Copying::Confirmed;
+            let incarnation = self.view.peers.get(by).map_or(0, |peer| peer.incarnation);
+            home.holder = Some((by.to_owned(), incarnation));
+        } else if is_copy {
+            round.copy = Copying::DueAt(self.now + RETRY_PAUSE / 2);
+            // A failure at once is usually a generator that has not heard of the new epoch yet. The next one may be
+            // in this zone.
+            round.failures += usize::from(self.now >= round.started + COPY_TIMEOUT);
+        }
+        self.advance_home();
+    }
+
+    /// Ends the round of a mark that a quorum has.
+    fn publish(&mut self, mark: Mark) {
+        let Role::Home(home) = &mut self.tenant.role else {
+            return;
+        };
+        let Some(round) = home.round.take() else {
+            return;
+        };
+        self.tenant.vote.mark = mark;
+        self.tenant.vote.epoch = self.tenant.vote.epoch.max(round.poll.epoch);
+        (home.published, home.announced_epoch, home.proven_epoch) =
+            (mark.version, mark.epoch, round.poll.epoch);
+        home.needs_poll |= home.announced_epoch != home.proven_epoch;
+        home.tenure.confirm(round.has_samples || home.has_ended);
+        if round.has_samples {
+            self.host.write(round.copy == Copying::Confirmed);
+            if round.copy == Copying::Failed && round.failures > 0 {
+                self.host.report(Event::WrittenWithoutCopy);
+            }
+        }
+        let holder = home.holder.iter().map(|(id, _)| id.clone()).collect();
+        for outdated in std::mem::replace(&mut home.holders, holder).difference(&home.holders) {
+            send(
+                self.host,
+                self.view,
+                outdated,
+                Kind::Forget(mark.version),
+                Ticket::None,
+            );
+        }
+        let ancestry = home.ancestry();
+        self.settle_before(mark.version, Some(&ancestry));
+    }
+}

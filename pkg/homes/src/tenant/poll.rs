@@ -1,0 +1,80 @@
+//! A poll: one request to all reachable generators, repeated until they accept it. It is valid in one epoch.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::send;
+use crate::host::Host;
+use crate::limits::RETRY_PAUSE;
+use crate::messages::{Answer, Kind, Outcome, Ticket};
+use crate::roster::{NodeId, Voters};
+use crate::view::View;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Poll {
+    pub(super) number: u64,
+    pub(super) epoch: u64,
+    /// The generators that have accepted, including this one.
+    pub(super) accepted: Voters,
+    /// When each generator is asked again. Never, while its call is in progress.
+    retry_at: BTreeMap<NodeId, Duration>,
+    started: Duration,
+}
+
+impl Poll {
+    pub(super) fn new(host: &mut dyn Host, view: &View, now: Duration) -> Self {
+        Self {
+            number: host.next_number(),
+            epoch: view.epoch(),
+            accepted: Voters::from([(view.id.clone(), view.own.memory)]),
+            retry_at: BTreeMap::new(),
+            started: now,
+        }
+    }
+
+    /// Returns the reachable generators that have not accepted.
+    pub(super) fn missing<'a>(&self, view: &'a View) -> Vec<&'a NodeId> {
+        let peers = view.peers.keys();
+        peers
+            .filter(|id| !self.accepted.contains_key(*id))
+            .collect()
+    }
+
+    /// Sends the request to those of some generators for which it is due.
+    pub(super) fn ask(
+        &mut self,
+        ids: &[&NodeId],
+        kind: &Kind,
+        host: &mut dyn Host,
+        view: &View,
+        now: Duration,
+    ) {
+        for id in ids {
+            if self.retry_at.get(*id).is_none_or(|at| *at <= now) {
+                self.retry_at.insert((*id).clone(), Duration::MAX);
+                send(host, view, id, kind.clone(), Ticket::Poll(self.number));
+            }
+        }
+    }
+
+    pub(super) fn record(&mut self, by: &str, answer: &Answer, now: Duration) {
+        if answer.outcome == Outcome::Accepted {
+            self.retry_at.remove(by);
+            self.accepted.insert(by.to_owned(), answer.memory);
+        } else {
+            self.retry_at.insert(by.to_owned(), now + RETRY_PAUSE);
+        }
+    }
+
+    /// Returns whether a quorum has accepted. This generator casts its own vote now, so it must still vote.
+    pub(super) fn has_quorum(&self, view: &View) -> bool {
+        view.votes_in(self.epoch) && view.is_quorum(&self.accepted)
+    }
+
+    /// Returns whether a quorum has accepted, and the other reachable generators have too, or are late. A mixed
+    /// cluster has no quorums that overlap, so it needs all.
+    pub(super) fn is_over(&self, view: &View, patience: Duration, now: Duration) -> bool {
+        let is_late = now >= self.started + patience && !view.is_mixed;
+        self.has_quorum(view) && (is_late || self.missing(view).is_empty())
+    }
+}

@@ -1,0 +1,321 @@
+//! The election of a home. A start, a planned move and a failure all take this path.
+//!
+//! The candidate *probes* the others. If no home objects, it *claims* a new term. A quorum promises to reject older
+//! terms, and returns its marks and states. The newest state continues if the answers show that no later one was
+//! written.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::home::Home;
+use super::poll::Poll;
+use super::{Role, Step, Vote};
+use crate::host::Event;
+use crate::limits::{HOMELESS_TIME, PATIENCE, REFUSAL_PAUSE, RETRY_PAUSE, STATE_PATIENCE};
+use crate::messages::{Answer, Kind, Mark, Outcome, State, Ticket};
+use crate::roster::NodeId;
+
+/// The number of terms in an epoch. Those of a later epoch are higher, even if no voter remembers the last one.
+const TERMS_PER_EPOCH: u64 = 1 << 20;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Probing {
+    poll: Poll,
+    /// The highest term in the answers.
+    term: u64,
+    /// The generator that has answered as the home.
+    home: Option<NodeId>,
+    /// The generators that others take for the home.
+    named: BTreeSet<NodeId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Claiming {
+    poll: Poll,
+    pub(super) term: u64,
+    /// The present home. It is asked first: if it objects, no promise makes it step down.
+    home: Option<NodeId>,
+    has_promised: bool,
+    /// The highest values in the answers.
+    mark: Mark,
+    state: Option<State>,
+    horizon_ms: i64,
+    /// The generators that have returned a state.
+    holders: BTreeSet<NodeId>,
+}
+
+impl Claiming {
+    fn add(&mut self, mark: Mark, state: Option<State>) {
+        let states = self.state.take().into_iter().chain(state);
+        self.state = states.max_by_key(|state| state.mark);
+        let marks = self.state.iter().map(|state| state.mark).chain([mark]);
+        self.mark = marks.fold(self.mark, |one, other| Mark {
+            last_sample_ms: one.last_sample_ms.max(other.last_sample_ms),
+            ..one.max(other)
+        });
+    }
+
+    pub(super) fn check_invariants(&self, vote: &Vote) {
+        debug_assert!(vote.promised <= self.term);
+        debug_assert_eq!(self.has_promised, vote.promised == self.term);
+    }
+}
+
+impl Step<'_> {
+    /// Helper to Probing, if the tenant needs a home and this generator should be it.
+    pub(super) fn probe_if_needed(&mut self) {
+        self.tenant.is_invited &= self.is_first();
+        let is_needed = self.tenant.is_invited
+            || self.has_orphaned_copy()
+            || !self.tenant.tenures.is_empty()
+            || self.has_waiting_counts();
+        if is_needed && self.may_claim() && self.now >= self.tenant.probe_at {
+            let probing = Probing {
+                poll: Poll::new(self.host, self.view, self.now),
+                term: 0,
+                home: None,
+                named: self.usable_home().cloned().into_iter().collect(),
+            };
+            self.transition("probe", Role::Probing(Box::new(probing)), None);
+            self.advance_probe();
+        }
+    }
+
+    fn may_claim(&self) -> bool {
+        // The first generator may have other settings, or see another ring.
+        let is_homeless =
+            self.tenant.has_waited(HOMELESS_TIME, self.now) && self.order.contains(&self.view.id);
+        (self.is_first() || is_homeless)
+            && self.view.own.has_quorum
+            && self.view.is_settled
+            && !self.host.is_closed()
+    }
+
+    pub(super) fn probe_answered(&mut self, by: &str, poll: u64, answer: Answer) {
+        let Role::Probing(probing) = &mut self.tenant.role else {
+            return;
+        };
+        if probing.poll.number != poll {
+            return;
+        }
+        if answer.outcome == Outcome::Occupied {
+            return self.refused_by(by);
+        }
+        probing.poll.record(by, &answer, self.now);
+        probing.term = probing.term.max(answer.term);
+        if answer.published.is_some() {
+            probing.home = Some(by.to_owned());
+        }
+        match answer.home.filter(|home| *home != self.view.id) {
+            // A home that only this generator does not reach would take the tenant back, again and again.
+            Some(home) if !self.view.peers.contains_key(&home) => {
+                self.tenant.outgoing.relay = Some(by.to_owned());
+                return self.give_up(2 * RETRY_PAUSE, Some(by));
+            }
+            home => probing.named.extend(home),
+        }
+        self.advance_probe();
+    }
+
+    /// Probing to Claiming, once a quorum and the home have agreed.
+    pub(super) fn advance_probe(&mut self) {
+        let (view, may_claim) = (self.view, self.may_claim());
+        let Role::Probing(probing) = &mut self.tenant.role else {
+            return;
+        };
+        if !may_claim || probing.poll.epoch != view.epoch() {
+            return self.give_up(Duration::ZERO, None);
+        }
+        let missing = probing.poll.missing(view);
+        probing
+            .poll
+            .ask(&missing, &Kind::Probe, self.host, view, self.now);
+        let lacks_home = missing.iter().any(|id| probing.named.contains(*id));
+        let patience = if lacks_home { STATE_PATIENCE } else { PATIENCE };
+        if !probing.poll.is_over(view, patience, self.now) {
+            return;
+        }
+        let lowest = match view.epoch() {
+            0 => self.host.now_ms().unsigned_abs(),
+            epoch => epoch.saturating_mul(TERMS_PER_EPOCH),
+        };
+        let highest = probing.term.max(self.tenant.vote.promised);
+        let home = probing.home.take();
+        let claiming = Claiming {
+            poll: Poll::new(self.host, view, self.now),
+            term: lowest.max(highest.saturating_add(1)),
+            home: home.clone(),
+            has_promised: false,
+            mark: Mark::default(),
+            state: None,
+            horizon_ms: view.horizon_ms,
+            holders: BTreeSet::new(),
+        };
+        self.transition("claim", Role::Claiming(Box::new(claiming)), home.as_deref());
+        self.advance_claim();
+    }
+
+    pub(super) fn claim_answered(&mut self, by: &str, poll: u64, answer: Answer) {
+        let Role::Claiming(claiming) = &mut self.tenant.role else {
+            return;
+        };
+        if claiming.poll.number != poll {
+            return;
+        }
+        claiming.poll.record(by, &answer, self.now);
+        match answer.outcome {
+            Outcome::Occupied => return self.refused_by(by),
+            Outcome::Rejected => return self.give_up(RETRY_PAUSE, Some(by)),
+            Outcome::Unavailable | Outcome::Unsent => {}
+            Outcome::Accepted => {
+                claiming
+                    .holders
+                    .extend(answer.state.is_some().then(|| by.to_owned()));
+                claiming.horizon_ms = claiming.horizon_ms.max(answer.horizon_ms);
+                claiming.add(answer.mark, answer.state);
+            }
+        }
+        self.advance_claim();
+    }
+
+    /// Asks for the missing promises, and takes over once a quorum has given them.
+    pub(super) fn advance_claim(&mut self) {
+        let (view, own_state) = (self.view, self.newest_state().cloned());
+        let Role::Claiming(claiming) = &mut self.tenant.role else {
+            return;
+        };
+        if !view.own.has_quorum || self.host.is_closed() || claiming.poll.epoch != view.epoch() {
+            return self.give_up(Duration::ZERO, None);
+        }
+        let (term, missing) = (claiming.term, claiming.poll.missing(view));
+        claiming.home.take_if(|home| !missing.contains(&&*home));
+        let asked = claiming.home.as_ref().map_or(missing, |home| vec![home]);
+        claiming
+            .poll
+            .ask(&asked, &Kind::Claim(term), self.host, view, self.now);
+        if claiming.home.is_some() {
+            return;
+        }
+        claiming.has_promised = true;
+        claiming.add(self.tenant.vote.mark, own_state);
+        let mark = claiming.mark;
+        let is_newest = |state: &State| state.mark.version == mark.version;
+        let is_proven = claiming.state.as_ref().is_some_and(is_newest)
+            && view.is_covered_since(mark.epoch, &claiming.poll.accepted);
+        let is_in_doubt = !is_proven && mark != Mark::default();
+        let patience = if is_in_doubt {
+            STATE_PATIENCE
+        } else {
+            PATIENCE
+        };
+        let won = claiming
+            .poll
+            .is_over(view, patience, self.now)
+            .then(|| claiming.clone());
+        self.promise(&view.id, term);
+        if let Some(claiming) = won {
+            self.take_over(*claiming, is_proven);
+        }
+    }
+
+    /// Claiming to Home.
+    fn take_over(&mut self, claiming: Claiming, is_proven: bool) {
+        let Claiming {
+            term,
+            mark,
+            state,
+            horizon_ms,
+            holders,
+            ..
+        } = claiming;
+        let had_state = state.is_some();
+        let state = state.filter(|_| is_proven);
+        // Without a proof, an earlier epoch may have samples whose marks are lost.
+        let after_ms = mark
+            .last_sample_ms
+            .max(if is_proven { 0 } else { horizon_ms });
+        let body = state.as_ref().map(|state| &state.body);
+        let Some(has_continued) = self.host.become_home(body, after_ms) else {
+            return self.give_up(RETRY_PAUSE, None);
+        };
+        if had_state && !is_proven {
+            self.host.report(Event::StartedInDoubt);
+        }
+        let state = state.filter(|_| has_continued);
+        self.note_shared(state.as_ref());
+        let mut home = Home::new(term, self.view.epoch(), state, holders);
+        if mark != Mark::default() {
+            home.catch_up(self.now);
+        }
+        (self.tenant.home, self.tenant.is_invited) = (None, false);
+        self.transition("take over", Role::Home(Box::new(home)), None);
+        self.send_increments();
+        self.advance_home();
+    }
+
+    fn refused_by(&mut self, home: &str) {
+        (self.tenant.home, self.tenant.is_invited) = (Some(home.to_owned()), false);
+        // The home sends an invitation when it is ready.
+        self.give_up(REFUSAL_PAUSE, Some(home));
+    }
+
+    /// Probing or Claiming to Helper.
+    pub(super) fn give_up(&mut self, pause: Duration, peer: Option<&str>) {
+        self.tenant.probe_at = self.now + pause;
+        self.transition("give up", Role::Helper, peer);
+    }
+
+    /// Asks the first generator to become the home, which may not know a tenant that sends no spans. The answer of
+    /// a home says whether the states of this generator are still needed.
+    pub(super) fn invite(&mut self) {
+        let first = self.other_first();
+        let to = match self.tenant.role {
+            _ if self.now < self.tenant.invite_at => None,
+            Role::Home(_) => first.filter(|first| !self.keeps_tenant_from(first, false)),
+            _ if self.tenant.has_own_state() || self.has_orphaned_copy() => {
+                self.usable_home().or(first)
+            }
+            _ => None,
+        };
+        if let Some(to) = to.cloned() {
+            self.tenant.invite_at = self.now + RETRY_PAUSE;
+            self.send(&to, Kind::Invite(self.tenant.vote.promised), Ticket::Invite);
+        }
+    }
+
+    pub(super) fn answer_invitation(&mut self, term: u64, is_unfit: bool) -> Answer {
+        let mut answer = self.reply(Outcome::Accepted);
+        match &mut self.tenant.role {
+            Role::Home(home) => {
+                // A poll shows whether this home was replaced. A first one lets the sender settle its counts.
+                home.needs_poll |= term > self.tenant.vote.promised || home.is_unpublished();
+                answer.ancestry = Some(home.ancestry());
+            }
+            _ if is_unfit => answer.outcome = Outcome::Rejected,
+            _ => (self.tenant.is_invited, self.tenant.probe_at) = (true, Duration::ZERO),
+        }
+        self.advance();
+        answer
+    }
+
+    pub(super) fn invitation_answered(&mut self, by: &str, answer: Answer) {
+        match (answer.outcome, answer.published) {
+            (Outcome::Rejected, _) if answer.home.is_none() || self.tenant.is_home() => {
+                self.tenant.invite_at = self.now + REFUSAL_PAUSE;
+            }
+            (Outcome::Accepted, Some(published)) => {
+                self.settle_before(published, answer.ancestry.as_deref())
+            }
+            (Outcome::Accepted | Outcome::Rejected, _) => self.redirected_by(by, answer.home),
+            (Outcome::Unavailable | Outcome::Unsent | Outcome::Occupied, _) => {}
+        }
+    }
+
+    /// Handles the answer of a generator that is not the home.
+    pub(super) fn redirected_by(&mut self, by: &str, home: Option<NodeId>) {
+        // Only the first generator keeps asking who the home is. Others could refer to each other forever.
+        let is_from_first = self.first().is_some_and(|first| first == by);
+        self.note_home(home.filter(|_| is_from_first));
+        self.tenant.probe_at = self.tenant.probe_at.min(self.now + RETRY_PAUSE);
+    }
+}

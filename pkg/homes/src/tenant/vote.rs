@@ -1,0 +1,157 @@
+//! The generator as a voter (an acceptor, in Paxos): it promises terms, and stores marks and copies.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::increments::Receipt;
+use super::{Role, Step};
+use crate::limits::{COPY_LIFETIME, PATIENCE, RETRY_PAUSE};
+use crate::messages::{Answer, Mark, Outcome, State, Version};
+use crate::roster::NodeId;
+
+/// What a generator has told others about a tenant, and must remember for as long as it has the same memory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Vote {
+    /// The last epoch in which it was used.
+    pub(super) epoch: u64,
+    /// The highest term that it has seen. It rejects lower ones.
+    pub(super) promised: u64,
+    /// The generator with that term.
+    pub(super) promised_to: NodeId,
+    pub(super) mark: Mark,
+    /// The decision on the last increments of each generator.
+    pub(super) receipts: BTreeMap<NodeId, Receipt>,
+}
+
+/// The state of another home.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct StoredCopy {
+    pub(super) state: State,
+    /// The id and incarnation of that home.
+    source: (NodeId, Option<u64>),
+    expires: Duration,
+}
+
+impl Step<'_> {
+    pub(super) fn answer_probe(&mut self, sender: &str, lacks_processors: bool) -> Answer {
+        if self.keeps_tenant_from(sender, lacks_processors) {
+            return self.reply(Outcome::Occupied);
+        }
+        if let Role::Home(home) = &mut self.tenant.role {
+            home.moves_until = self.now + PATIENCE;
+        }
+        self.reply(Outcome::Accepted)
+    }
+
+    pub(super) fn answer_claim(
+        &mut self,
+        sender: &str,
+        term: u64,
+        lacks_processors: bool,
+    ) -> Answer {
+        let vote = &self.tenant.vote;
+        if term < vote.promised || term == vote.promised && vote.promised_to != sender {
+            return self.reply(Outcome::Rejected);
+        }
+        if self.keeps_tenant_from(sender, lacks_processors) {
+            return self.reply(Outcome::Occupied);
+        }
+        self.follow(sender, term);
+        self.tenant.invite_at = self.now + RETRY_PAUSE;
+        let state = self.newest_state().cloned();
+        self.note_shared(state.as_ref());
+        Answer {
+            mark: self.tenant.vote.mark,
+            state,
+            horizon_ms: self.view.horizon_ms,
+            ..self.reply(Outcome::Accepted)
+        }
+    }
+
+    pub(super) fn answer_mark(&mut self, sender: &str, mark: Mark) -> Answer {
+        if mark.version.term < self.tenant.vote.promised {
+            return self.reply(Outcome::Rejected);
+        }
+        self.follow(sender, mark.version.term);
+        self.tenant.vote.mark = self.tenant.vote.mark.max(mark);
+        self.reply(Outcome::Accepted)
+    }
+
+    pub(super) fn answer_copy(&mut self, sender: &str, state: State) -> Answer {
+        if self.host.is_closed() {
+            return Answer::default();
+        }
+        let answer = self.answer_mark(sender, state.mark);
+        // A version without a roster sends its final state this way, if a claim came too late to fetch it.
+        let is_final = state.mark.epoch == 0 && !self.tenant.is_home();
+        if answer.outcome == Outcome::Accepted || is_final {
+            self.forget_copy_before(state.mark.version);
+            let incarnation = self.view.peers.get(sender).map(|peer| peer.incarnation);
+            self.tenant.copy.get_or_insert(StoredCopy {
+                state,
+                source: (sender.to_owned(), incarnation),
+                expires: self.now + COPY_LIFETIME,
+            });
+        }
+        answer
+    }
+
+    /// Accepts the term of another generator, and ends any own term or claim.
+    fn follow(&mut self, sender: &str, term: u64) {
+        let is_new = term > self.tenant.vote.promised;
+        self.promise(sender, term);
+        match &self.tenant.role {
+            Role::Home(_) => self.step_down(Some(sender)),
+            Role::Probing(_) | Role::Claiming(_) if is_new => {
+                self.give_up(RETRY_PAUSE, Some(sender))
+            }
+            Role::Claiming(claiming) if claiming.term <= term => {
+                self.give_up(RETRY_PAUSE, Some(sender))
+            }
+            Role::Helper | Role::Probing(_) | Role::Claiming(_) => {}
+        }
+        self.tenant.home = Some(sender.to_owned());
+    }
+
+    pub(super) fn promise(&mut self, to: &str, term: u64) {
+        let vote = &mut self.tenant.vote;
+        vote.epoch = vote.epoch.max(self.view.epoch());
+        vote.promised = term;
+        to.clone_into(&mut vote.promised_to);
+    }
+
+    /// Returns the newer one of its copy and its own final state.
+    pub(super) fn newest_state(&self) -> Option<&State> {
+        let own = self
+            .tenant
+            .tenures
+            .last()
+            .and_then(|tenure| tenure.states.last());
+        let copy = self.tenant.copy.as_ref().map(|copy| &copy.state);
+        own.into_iter().chain(copy).max_by_key(|state| state.mark)
+    }
+
+    /// Returns whether it has a copy whose home cannot write.
+    pub(super) fn has_orphaned_copy(&self) -> bool {
+        self.tenant.copy.as_ref().is_some_and(|copy| {
+            let (id, incarnation) = &copy.source;
+            let home = self.view.peers.get(id).filter(|peer| peer.has_quorum);
+            home.is_none_or(|home| Some(home.incarnation) != *incarnation)
+        })
+    }
+
+    pub(super) fn forget_copy_before(&mut self, version: Version) {
+        self.tenant
+            .copy
+            .take_if(|copy| copy.state.mark.version < version);
+    }
+
+    /// Frees an old copy, unless it waits for the next home. Its mark stays.
+    pub(super) fn expire_copy(&mut self) {
+        if !self.has_orphaned_copy() {
+            self.tenant.copy.take_if(|copy| self.now >= copy.expires);
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! A generator's view of the cluster: what [`Voting`](crate::Voting) tells the state machines of its tenants.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::roster::{NodeId, Roster, Voters};
+
+/// The cluster as one generator sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct View {
+    /// The id of this generator.
+    pub id: NodeId,
+    /// This generator, as its peers see it.
+    pub own: Peer,
+    /// The other generators that answer this one, and get its answers.
+    pub peers: BTreeMap<NodeId, Peer>,
+    /// `None` until a new cluster has chosen its voters.
+    pub roster: Option<Arc<Roster>>,
+    /// Whether this generator has voted for the next roster. Then it no longer votes in the present epoch.
+    pub is_sealed: bool,
+    /// Whether a generator runs a version without a roster. Then the rules of that version apply.
+    pub is_mixed: bool,
+    /// Whether the generators that are missing in `peers` have had the time to answer.
+    pub is_settled: bool,
+    /// The time of the fastest clock when the epoch began. No earlier epoch has a later sample.
+    pub horizon_ms: i64,
+}
+
+/// A generator that is within reach.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Peer {
+    /// A number that increases with each start.
+    pub incarnation: u64,
+    /// See [`Voters`].
+    pub memory: u64,
+    /// Its availability zone, or empty.
+    pub zone: String,
+    /// Whether it reaches a quorum.
+    pub has_quorum: bool,
+    /// Whether it is about to stop.
+    pub is_leaving: bool,
+}
+
+impl View {
+    /// Returns the number of the epoch; 0 without a roster, and in a mixed cluster.
+    pub fn epoch(&self) -> u64 {
+        let roster = self.roster.as_ref().filter(|_| !self.is_mixed);
+        roster.map_or(0, |roster| roster.current.number)
+    }
+
+    /// Returns whether a generator, which may be this one, is within reach and could write samples.
+    pub fn is_usable(&self, id: &str) -> bool {
+        let generator = self.peers.get(id).or((id == self.id).then_some(&self.own));
+        generator.is_some_and(|generator| generator.has_quorum)
+    }
+
+    /// Returns whether this generator votes on requests of an epoch. Those of a mixed cluster have none.
+    pub(crate) fn votes_in(&self, epoch: u64) -> bool {
+        let current = self.roster.as_ref().map(|roster| roster.current.number);
+        epoch == 0 || current == Some(epoch) && !self.is_sealed
+    }
+
+    /// Returns whether these nodes are a quorum.
+    pub(crate) fn is_quorum(&self, nodes: &Voters) -> bool {
+        if self.is_mixed {
+            return self.own.has_quorum;
+        }
+        let has = |id: &str, memory| nodes.get(id) == Some(&memory);
+        self.roster
+            .as_ref()
+            .is_some_and(|roster| roster.current.is_quorum(has))
+    }
+
+    /// Returns whether these nodes know of every write since an epoch. A state from a mixed cluster has no epoch,
+    /// and is trusted as that cluster did.
+    pub(crate) fn is_covered_since(&self, epoch: u64, nodes: &Voters) -> bool {
+        let covers = |roster: &Arc<Roster>| roster.is_covered_since(epoch, nodes);
+        self.is_mixed || epoch == 0 || self.roster.as_ref().is_some_and(covers)
+    }
+
+    /// Returns whether an epoch is so old that voters may have deleted their votes of it.
+    pub(crate) fn has_dropped(&self, epoch: u64) -> bool {
+        !self.is_mixed
+            && self
+                .roster
+                .as_ref()
+                .is_some_and(|roster| roster.has_dropped(epoch))
+    }
+}

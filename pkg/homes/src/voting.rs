@@ -1,0 +1,429 @@
+//! The state machine of a node as a voter: heartbeats between generators, and the roster that they spread.
+//!
+//! Gossip only says which nodes exist. A generator counts as reachable while calls work in both directions.
+
+mod agreement;
+mod gossip;
+mod heartbeat;
+mod next_roster;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use self::agreement::{Acceptor, Proposal};
+pub use self::gossip::{Gossip, Identity, Phase, Sighting};
+pub use self::heartbeat::{Failure, Heartbeat};
+use self::heartbeat::{Link, Status};
+use crate::limits::{CLOCK_LEAD_STEP_MS, HEARTBEAT_INTERVAL, SETTLING, SILENCE};
+use crate::roster::{NodeId, Roster, Voters};
+use crate::view::View;
+
+/// A node as a voter, or as a witness if it is no generator.
+///
+/// After each call, its owner must write [`take_changed`](Self::take_changed) to disk and publish
+/// [`view`](Self::view). Only then may it send the heartbeats that the call has returned.
+#[derive(Debug, Default)]
+pub struct Voting {
+    own: Identity,
+    stored: Stored,
+    has_changed: bool,
+    gossip: Gossip,
+    links: BTreeMap<NodeId, Link>,
+    /// What this node tells the others.
+    status: Status,
+    view: Arc<View>,
+    proposal: Option<Proposal>,
+    /// Since when another roster is needed, or since the last proposal of one.
+    needs_change_since: Option<Duration>,
+    /// The highest round of a ballot that this node has seen.
+    highest_round: u64,
+    epoch_since: Duration,
+    horizon_ms: i64,
+    /// Since when it has had a quorum, or has had none.
+    quorum_changed: Duration,
+    outbox: Vec<(NodeId, Heartbeat)>,
+    now: Duration,
+    now_ms: i64,
+}
+
+/// What a generator must still know after a crash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stored {
+    roster: Option<Roster>,
+    acceptor: Acceptor,
+    /// How far the fastest clock of a generator is ahead of this one, in milliseconds.
+    clock_lead_ms: i64,
+}
+
+impl Voting {
+    /// Starts with what the previous process has stored.
+    pub fn new(own: Identity, stored: Stored, now_ms: i64) -> Self {
+        let mut voting = Self {
+            horizon_ms: now_ms + stored.clock_lead_ms,
+            own,
+            stored,
+            now_ms,
+            ..Self::default()
+        };
+        voting.update_view();
+        voting
+    }
+
+    /// Returns the view for tenants. It is the same allocation for as long as nothing changes.
+    pub fn view(&self) -> &Arc<View> {
+        &self.view
+    }
+
+    /// Returns what must be on disk, if that has changed.
+    pub fn take_changed(&mut self) -> Option<&Stored> {
+        std::mem::take(&mut self.has_changed).then_some(&self.stored)
+    }
+
+    /// Sets the time for the next call, also in milliseconds since the Unix epoch.
+    pub fn set_time(&mut self, now: Duration, now_ms: i64) {
+        (self.now, self.now_ms) = (self.now.max(now), now_ms);
+    }
+
+    /// Does what is due, and returns the heartbeats to send. Call this every 100 ms.
+    pub fn tick(&mut self, gossip: Gossip) -> Vec<(NodeId, Heartbeat)> {
+        self.gossip = gossip;
+        if !self.own.is_generator {
+            return Vec::new();
+        }
+        self.update_links();
+        self.update_view();
+        self.propose_if_needed();
+        self.take_heartbeats()
+    }
+
+    /// Answers the heartbeat of another node.
+    pub fn answer(&mut self, heartbeat: Heartbeat) -> Heartbeat {
+        let Heartbeat {
+            status,
+            roster,
+            motion,
+            ..
+        } = heartbeat;
+        let known = status.roster;
+        self.adopt_if_better(roster, status.has_quorum);
+        let motion = motion.filter(|_| known == self.roster_id());
+        let acceptor = motion.map(|motion| self.vote_on(motion));
+        if let Some(link) = self.links.get_mut(&status.id) {
+            // Only answers say which process has the id. Two of them may call.
+            if link.status.incarnation == status.incarnation && link.status.serial < status.serial {
+                link.status = status;
+            }
+        }
+        self.update_view();
+        Heartbeat {
+            acceptor,
+            ..self.heartbeat(known)
+        }
+    }
+
+    /// Handles the result of a heartbeat that was `sent` at a time. Returns further ones to send.
+    pub fn answered(
+        &mut self,
+        by: &str,
+        sent: Duration,
+        result: Result<Heartbeat, Failure>,
+    ) -> Vec<(NodeId, Heartbeat)> {
+        let result = result.and_then(|answer| {
+            if answer.status.id == by {
+                return Ok(answer);
+            }
+            let reason = format!("{} has its address", answer.status.id);
+            Err(Failure {
+                reason,
+                is_refused: true,
+            })
+        });
+        if let Some(link) = self.links.get_mut(by) {
+            link.record(result.as_ref(), sent, self.now_ms);
+        }
+        if let Ok(Heartbeat {
+            status,
+            roster,
+            acceptor,
+            ..
+        }) = result
+        {
+            self.adopt_if_better(roster, status.has_quorum);
+            if let Some(acceptor) = acceptor.filter(|_| status.roster == self.roster_id()) {
+                self.count_vote(by, status.memory, acceptor);
+            }
+        }
+        self.update_view();
+        std::mem::take(&mut self.outbox)
+    }
+
+    /// Returns the generators that have not answered for a while, each with the reason.
+    pub fn unanswered(&self) -> BTreeMap<NodeId, String> {
+        let silent = self.links.iter().filter(|(id, link)| {
+            self.now >= link.heard_until + SILENCE
+                && (self.is_voter(id) || link.status.phase < Phase::Leaving)
+        });
+        silent
+            .filter_map(|(id, link)| Some((id.clone(), link.failure.clone()?)))
+            .collect()
+    }
+
+    /// Returns whether it has had no quorum for longer than a change of the roster takes.
+    pub fn lacks_quorum(&self) -> bool {
+        let patience = if self.stored.roster.is_some() {
+            SETTLING
+        } else {
+            2 * SILENCE
+        };
+        self.own.is_generator
+            && !self.status.has_quorum
+            && self.now >= self.quorum_changed + patience
+    }
+
+    /// Returns whether other generators still need the votes of this one, which is about to stop.
+    pub fn is_needed(&self) -> bool {
+        let epoch = self.view.epoch();
+        let is_voter = self.is_voter(&self.own.id);
+        let needs =
+            |peer: &Status| peer.phase < Phase::Finished && (is_voter || peer.proven_epoch < epoch);
+        self.status.has_quorum && self.peers().any(needs)
+    }
+
+    fn roster_id(&self) -> Option<(u64, u64)> {
+        let roster = self.stored.roster.as_ref()?;
+        Some((roster.origin, roster.current.number))
+    }
+
+    fn is_voter(&self, id: &str) -> bool {
+        self.stored
+            .roster
+            .as_ref()
+            .is_some_and(|roster| roster.current.voters.contains_key(id))
+    }
+
+    fn heard(&self) -> impl Iterator<Item = &Status> {
+        let links = self
+            .links
+            .values()
+            .filter(|link| self.now < link.heard_until);
+        links.map(|link| &link.status)
+    }
+
+    /// Returns the generators with which calls work in both directions.
+    fn peers(&self) -> impl Iterator<Item = &Status> {
+        self.heard()
+            .filter(|peer| peer.hears.get(&self.own.id) == Some(&self.own.incarnation))
+    }
+
+    /// Keeps a link to each generator in the ring, to each voter, and to each generator that still answers.
+    fn update_links(&mut self) {
+        let seen = self
+            .gossip
+            .nodes
+            .iter()
+            .filter(|seen| seen.node.is_generator && seen.can_vote);
+        let voters = self
+            .stored
+            .roster
+            .iter()
+            .flat_map(|roster| roster.current.voters.keys());
+        let wanted: Vec<_> = seen.map(|seen| &seen.node.id).chain(voters).collect();
+        let now = self.now;
+        self.links
+            .retain(|id, link| wanted.contains(&id) || now < link.heard_until);
+        for id in wanted {
+            if *id != self.own.id && !self.links.contains_key(id) {
+                self.links.insert(
+                    id.clone(),
+                    Link {
+                        heard_until: now,
+                        absent_since: now,
+                        ..Link::default()
+                    },
+                );
+            }
+        }
+        let reaching: Vec<_> = self.peers().chain([&self.status]).collect();
+        let is_reached = |id| reaching.iter().any(|peer| peer.reaches.contains(id));
+        let reached: Vec<_> = self.links.keys().map(is_reached).collect();
+        for (link, is_reached) in self.links.values_mut().zip(reached) {
+            // A minority cannot tell who is absent.
+            if is_reached || !self.status.has_quorum {
+                link.absent_since = now;
+            }
+        }
+        let lead_ms = self.clock_lead_ms();
+        if lead_ms.abs_diff(self.stored.clock_lead_ms) > CLOCK_LEAD_STEP_MS {
+            (self.stored.clock_lead_ms, self.has_changed) = (lead_ms, true);
+        }
+    }
+
+    fn clock_lead_ms(&self) -> i64 {
+        let leads = self
+            .links
+            .values()
+            .map(|link| link.clock_lead_ms.unwrap_or(self.stored.clock_lead_ms));
+        leads.fold(0, i64::max)
+    }
+
+    fn adopt_if_better(&mut self, roster: Option<Roster>, has_quorum: bool) {
+        let Some(roster) = roster else { return };
+        let rank = |roster: &Roster| (roster.current.voters.len(), Reverse(roster.origin));
+        let is_better = match &self.stored.roster {
+            Some(own) if own.origin == roster.origin => own.current.number < roster.current.number,
+            // Two clusters meet. A roster without a quorum may be from an old disk, and would stop this one.
+            Some(own) if self.own.is_generator => {
+                has_quorum && (!self.status.has_quorum || rank(own) < rank(&roster))
+            }
+            Some(_) | None => true,
+        };
+        if is_better {
+            self.adopt(roster);
+        }
+    }
+
+    fn adopt(&mut self, roster: Roster) {
+        let (epoch, before) = (&roster.current, self.stored.roster.as_ref());
+        let is_news = before.is_none_or(|before| {
+            before.current.casting_vote != epoch.casting_vote
+                || !before.current.voters.keys().eq(epoch.voters.keys())
+        });
+        if is_news && self.own.is_generator {
+            let voters = epoch.voters.keys().cloned().collect::<Vec<_>>().join(", ");
+            tracing::info!(
+                voters,
+                casting_vote = epoch.casting_vote,
+                "the voters of the cluster have changed"
+            );
+        }
+        (self.stored.roster, self.stored.acceptor, self.has_changed) =
+            (Some(roster), Acceptor::default(), true);
+        (self.proposal, self.needs_change_since, self.epoch_since) = (None, None, self.now);
+        self.horizon_ms = self.now_ms + self.clock_lead_ms().max(self.stored.clock_lead_ms);
+    }
+
+    /// Derives the status and the view. News is sent with the next tick.
+    fn update_view(&mut self) {
+        let mut peers: BTreeMap<_, _> = self
+            .peers()
+            .map(|peer| (peer.id.clone(), peer.as_peer()))
+            .collect();
+        let mut reached: Voters = peers
+            .iter()
+            .map(|(id, peer)| (id.clone(), peer.memory))
+            .collect();
+        reached.insert(self.own.id.clone(), self.own.memory);
+        let roster = self.stored.roster.as_ref();
+        let is_mixed = self.gossip.is_mixed();
+        let has_quorum = if is_mixed {
+            self.gossip.has_quorum_of_earlier_versions()
+        } else {
+            roster.is_some_and(|roster| {
+                roster
+                    .current
+                    .is_quorum(|id, memory| reached.get(id) == Some(&memory))
+            })
+        };
+        if has_quorum != self.status.has_quorum
+            || !has_quorum && self.gossip.phase == Phase::Joining
+        {
+            self.quorum_changed = self.now;
+        }
+        let status = Status {
+            id: self.own.id.clone(),
+            incarnation: self.own.incarnation,
+            serial: self.status.serial,
+            memory: self.own.memory,
+            zone: self.own.zone.clone(),
+            phase: self.gossip.phase,
+            roster: self.roster_id(),
+            is_sealed: self.stored.acceptor.is_sealed(),
+            has_quorum,
+            proven_epoch: self.gossip.proven_epoch,
+            hears: self
+                .heard()
+                .map(|peer| (peer.id.clone(), peer.incarnation))
+                .collect(),
+            reaches: peers.keys().cloned().collect(),
+        };
+        if status != self.status {
+            self.status = Status {
+                serial: status.serial + 1,
+                ..status
+            };
+            self.links
+                .values_mut()
+                .for_each(|link| link.send_at = self.now);
+        }
+        let generators = self
+            .gossip
+            .nodes
+            .iter()
+            .filter(|seen| seen.node.is_generator);
+        let earlier = generators
+            .clone()
+            .filter(|seen| seen.is_alive && !seen.can_vote);
+        peers.extend(earlier.map(|seen| (seen.node.id.clone(), seen.as_peer())));
+        let is_complete = generators
+            .map(|seen| &seen.node.id)
+            .chain(self.links.keys())
+            .all(|id| peers.contains_key(id));
+        // Gossip takes longer than heartbeats to show that a generator is alive.
+        let settling = if is_mixed { SILENCE } else { SETTLING };
+        let shared = self.view.roster.clone();
+        let shared = shared
+            .filter(|shared| Some((shared.origin, shared.current.number)) == self.status.roster);
+        let view = View {
+            id: self.own.id.clone(),
+            own: self.status.as_peer(),
+            peers,
+            roster: shared.or_else(|| roster.cloned().map(Arc::new)),
+            is_sealed: self.status.is_sealed,
+            is_mixed,
+            is_settled: is_complete || self.now >= self.quorum_changed + settling,
+            horizon_ms: self.horizon_ms,
+        };
+        if view != *self.view {
+            self.view = Arc::new(view);
+        }
+    }
+
+    /// Returns a heartbeat for a node that has the roster `known`.
+    fn heartbeat(&self, known: Option<(u64, u64)>) -> Heartbeat {
+        Heartbeat {
+            status: self.status.clone(),
+            clock_ms: self.now_ms,
+            roster: self
+                .stored
+                .roster
+                .as_ref()
+                .filter(|_| known != self.roster_id())
+                .cloned(),
+            motion: None,
+            acceptor: None,
+        }
+    }
+
+    fn take_heartbeats(&mut self) -> Vec<(NodeId, Heartbeat)> {
+        let mut heartbeats = std::mem::take(&mut self.outbox);
+        for (id, link) in self
+            .links
+            .iter()
+            .filter(|(_, link)| link.send_at <= self.now)
+        {
+            heartbeats.push((id.clone(), self.heartbeat(link.status.roster)));
+        }
+        for link in self
+            .links
+            .values_mut()
+            .filter(|link| link.send_at <= self.now)
+        {
+            link.send_at = self.now + HEARTBEAT_INTERVAL;
+        }
+        heartbeats
+    }
+}

@@ -1,0 +1,160 @@
+//! Single-decree Paxos, by which the voters of each epoch choose the roster of the next one.
+//!
+//! A voter that has accepted a roster is *sealed*: it no longer votes on tenants in the old epoch. So once the
+//! roster is chosen, the old epoch has no quorum left.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Heartbeat, Voting};
+use crate::limits::{PATIENCE, PROPOSAL_DELAY};
+use crate::roster::{NodeId, Roster, Voters};
+
+/// A round and its proposer.
+type Ballot = (u64, NodeId);
+
+/// The votes of a node on the next roster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Acceptor {
+    promised: Ballot,
+    accepted: Option<(Ballot, Roster)>,
+}
+
+/// Asks to promise a ballot, or with a roster to accept that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Motion {
+    ballot: Ballot,
+    roster: Option<Roster>,
+}
+
+/// An attempt of this node to get the next roster chosen.
+#[derive(Debug)]
+pub(super) struct Proposal {
+    motion: Motion,
+    /// The accepted roster with the highest ballot, or the wanted one with the lowest.
+    best: (Ballot, Roster),
+    agreed: Voters,
+    deadline: Duration,
+}
+
+impl Acceptor {
+    pub(super) fn is_sealed(&self) -> bool {
+        self.accepted.is_some()
+    }
+}
+
+impl Voting {
+    pub(super) fn propose_if_needed(&mut self) {
+        self.proposal
+            .take_if(|proposal| self.now >= proposal.deadline);
+        if self.proposal.is_some() {
+            return;
+        }
+        let Some((roster, delay)) = self.first_roster().or_else(|| self.next_roster()) else {
+            self.needs_change_since = None;
+            return;
+        };
+        // Proposals at the same time would keep outbidding each other.
+        let rank = self
+            .peers()
+            .filter(|peer| peer.id < self.own.id)
+            .take(4)
+            .count();
+        let since = *self.needs_change_since.get_or_insert(self.now);
+        if self.now < since + delay + PROPOSAL_DELAY * rank as u32 {
+            return;
+        }
+        self.needs_change_since = None;
+        if self.stored.roster.is_none() {
+            self.adopt(roster);
+        } else {
+            self.highest_round = self.highest_round.max(self.stored.acceptor.promised.0) + 1;
+            let ballot = (self.highest_round, self.own.id.clone());
+            self.put_to_vote(
+                Motion {
+                    ballot,
+                    roster: None,
+                },
+                (Ballot::default(), roster),
+            );
+        }
+        self.update_view();
+    }
+
+    fn put_to_vote(&mut self, motion: Motion, best: (Ballot, Roster)) {
+        let Some(roster) = &self.stored.roster else {
+            return;
+        };
+        let nodes = roster.current.voters.keys().chain(roster.witnesses.keys());
+        for id in nodes.filter(|id| **id != self.own.id) {
+            let known = self.links.get(id).and_then(|link| link.status.roster);
+            let heartbeat = Heartbeat {
+                motion: Some(motion.clone()),
+                ..self.heartbeat(known)
+            };
+            self.outbox.push((id.clone(), heartbeat));
+        }
+        let own = self.vote_on(motion.clone());
+        self.proposal = Some(Proposal {
+            motion,
+            best,
+            agreed: Voters::new(),
+            deadline: self.now + PATIENCE,
+        });
+        self.count_vote(&self.own.id.clone(), self.own.memory, own);
+    }
+
+    /// Votes for a motion unless it has promised a higher ballot. Returns its votes.
+    pub(super) fn vote_on(&mut self, Motion { ballot, roster }: Motion) -> Acceptor {
+        let acceptor = &mut self.stored.acceptor;
+        if ballot >= acceptor.promised {
+            if let Some(roster) = roster {
+                acceptor.accepted = Some((ballot.clone(), roster));
+            }
+            (acceptor.promised, self.has_changed) = (ballot, true);
+        }
+        acceptor.clone()
+    }
+
+    pub(super) fn count_vote(&mut self, by: &str, memory: u64, votes: Acceptor) {
+        self.highest_round = self.highest_round.max(votes.promised.0);
+        let forgotten = self.forgotten_voters();
+        let (Some(proposal), Some(roster)) = (&mut self.proposal, &self.stored.roster) else {
+            return;
+        };
+        let ballot = proposal.motion.ballot.clone();
+        if proposal.motion.roster.is_some() {
+            if votes
+                .accepted
+                .is_none_or(|(accepted, _)| accepted != ballot)
+            {
+                return;
+            }
+        } else if votes.promised != ballot {
+            return;
+        } else if let Some(accepted) = votes
+            .accepted
+            .filter(|accepted| accepted.0 > proposal.best.0)
+        {
+            // It may have been chosen already.
+            proposal.best = accepted;
+        }
+        proposal.agreed.insert(by.to_owned(), memory);
+        if !roster.can_be_changed_by(&proposal.agreed, &forgotten) {
+            return;
+        }
+        let best = proposal.best.clone();
+        if proposal.motion.roster.is_some() {
+            self.adopt(best.1);
+        } else {
+            self.put_to_vote(
+                Motion {
+                    ballot,
+                    roster: Some(best.1.clone()),
+                },
+                best,
+            );
+        }
+    }
+}

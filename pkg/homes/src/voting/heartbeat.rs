@@ -1,0 +1,117 @@
+//! Heartbeats, and the failure detector that their answers feed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Phase;
+use super::agreement::{Acceptor, Motion};
+use crate::limits::{MAX_CLOCK_LEAD_MS, SILENCE};
+use crate::roster::{NodeId, Roster};
+use crate::view::Peer;
+
+/// A call between two nodes, or its answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Heartbeat {
+    pub(super) status: Status,
+    pub(super) clock_ms: i64,
+    /// The sender's roster, if the receiver may have another one.
+    pub(super) roster: Option<Roster>,
+    pub(super) motion: Option<Motion>,
+    /// In the answer to a motion: the votes on the next roster.
+    pub(super) acceptor: Option<Acceptor>,
+}
+
+/// The reason why a heartbeat has no answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// The text for operators.
+    pub reason: String,
+    /// Whether the connection was refused. Then there is no need to wait for further answers.
+    pub is_refused: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Status {
+    pub(super) id: NodeId,
+    pub(super) incarnation: u64,
+    /// Increases with each change of the other fields.
+    pub(super) serial: u64,
+    pub(super) memory: u64,
+    pub(super) zone: String,
+    pub(super) phase: Phase,
+    /// The origin and the epoch of its roster.
+    pub(super) roster: Option<(u64, u64)>,
+    pub(super) is_sealed: bool,
+    pub(super) has_quorum: bool,
+    pub(super) proven_epoch: u64,
+    /// The ids and incarnations of the generators that answer it.
+    pub(super) hears: BTreeMap<NodeId, u64>,
+    /// Those of them that also get its answers.
+    pub(super) reaches: Vec<NodeId>,
+}
+
+/// The connection to another generator.
+#[derive(Debug, Default)]
+pub(super) struct Link {
+    pub(super) status: Status,
+    /// The time until which its last answer counts.
+    pub(super) heard_until: Duration,
+    pub(super) failure: Option<String>,
+    pub(super) send_at: Duration,
+    /// The start of the time in which neither this node nor its peers have reached it.
+    pub(super) absent_since: Duration,
+    pub(super) clock_lead_ms: Option<i64>,
+}
+
+impl Status {
+    pub(super) fn as_peer(&self) -> Peer {
+        Peer {
+            incarnation: self.incarnation,
+            memory: self.memory,
+            zone: self.zone.clone(),
+            has_quorum: self.has_quorum,
+            is_leaving: self.phase >= Phase::Leaving,
+        }
+    }
+}
+
+impl Link {
+    pub(super) fn record(
+        &mut self,
+        result: Result<&Heartbeat, &Failure>,
+        sent: Duration,
+        now_ms: i64,
+    ) {
+        // Counted from the call, because its answer may have waited while this process was frozen.
+        let heard_until = sent + SILENCE;
+        if heard_until < self.heard_until {
+            return;
+        }
+        match result {
+            Ok(Heartbeat {
+                status, clock_ms, ..
+            }) => {
+                (self.heard_until, self.failure) = (heard_until, None);
+                if status.incarnation != self.status.incarnation
+                    || status.serial > self.status.serial
+                {
+                    self.status = status.clone();
+                }
+                let lead_ms = clock_ms.saturating_sub(now_ms);
+                self.clock_lead_ms = Some(if lead_ms <= MAX_CLOCK_LEAD_MS {
+                    lead_ms
+                } else {
+                    0
+                });
+            }
+            Err(failure) => {
+                self.failure = Some(failure.reason.clone());
+                if failure.is_refused {
+                    self.heard_until = self.heard_until.min(sent);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The policy for voters: which roster a generator proposes. Any choice is safe, because the old voters must agree.
+
+use std::time::Duration;
+
+use super::{Phase, Status, Voting};
+use crate::limits::{EPOCH_DURATION, PATIENCE, SETTLING, SILENCE, VOTER_ABSENCE};
+use crate::roster::{Epoch, NodeId, Roster, Voters, compare_with_half};
+
+impl Voting {
+    /// Returns the roster of a new cluster, and the time for which that must stay possible.
+    pub(super) fn first_roster(&self) -> Option<(Roster, Duration)> {
+        if self.stored.roster.is_some() || self.gossip.phase == Phase::Joining {
+            return None;
+        }
+        let voters = self.reached(|_| true);
+        // A generator that does not answer may have a roster.
+        let (reached, known) = (voters.len(), self.links.len() + 1);
+        let is_first = !self
+            .peers()
+            .any(|peer| peer.id < self.own.id && peer.phase != Phase::Joining);
+        let origin = self.now_ms.unsigned_abs();
+        let roster = Roster {
+            origin,
+            current: Epoch {
+                number: origin,
+                voters,
+                casting_vote: None,
+            },
+            ..Roster::default()
+        };
+        let delay = if reached == known { SETTLING } else { SILENCE };
+        (is_first && 2 * reached > known).then_some((roster, delay))
+    }
+
+    /// Returns the roster that should follow, if it can be chosen, and the time for which it must stay needed.
+    pub(super) fn next_roster(&self) -> Option<(Roster, Duration)> {
+        let roster = self.stored.roster.as_ref()?;
+        let (current, forgotten) = (&roster.current, self.forgotten_voters());
+        let mut possible = self.reached(|_| true);
+        possible.extend(roster.witnesses.clone());
+        if !roster.can_be_changed_by(&possible, &forgotten) {
+            return None;
+        }
+        let (voters, reached) = self.next_voters(current, &forgotten);
+        let has_majority = |peer: &Status| {
+            compare_with_half(&voters, |id, _| {
+                id == peer.id || peer.reaches.iter().any(|other| other == id)
+            })
+            .is_gt()
+        };
+        let is_tie = !self.peers().chain([&self.status]).any(has_majority);
+        let kept = current
+            .casting_vote
+            .as_ref()
+            .filter(|id| reached.contains_key(*id));
+        let casting_vote = kept.or(reached.keys().next()).filter(|_| is_tie).cloned();
+        // Generators may see different distributors, so only the first one changes the witnesses.
+        let witnesses = self.next_witnesses(&voters);
+        let is_first = reached.keys().next() == Some(&self.own.id);
+        let is_sealed = |peer: &Status| peer.is_sealed && peer.roster == self.status.roster;
+        let delay = if is_tie && current.casting_vote.is_none() {
+            // If only the calls of this half work, distributors may not reach it either. The other half goes first.
+            let is_deaf = self.heard().count() > self.peers().count();
+            if is_deaf || self.now < SILENCE {
+                SILENCE
+            } else {
+                Duration::ZERO
+            }
+        } else if voters != current.voters || casting_vote != current.casting_vote {
+            Duration::ZERO
+        } else if self.peers().chain([&self.status]).any(is_sealed) {
+            SETTLING
+        } else if is_first && witnesses != roster.witnesses
+            || self.now >= self.epoch_since + EPOCH_DURATION
+        {
+            PATIENCE
+        } else {
+            return None;
+        };
+        let number = self.now_ms.unsigned_abs().max(current.number + 1);
+        Some((
+            roster.followed_by(
+                Epoch {
+                    number,
+                    voters,
+                    casting_vote,
+                },
+                witnesses,
+            ),
+            delay,
+        ))
+    }
+
+    /// Returns the next voters, and those of them that this node reaches, which are at least half.
+    fn next_voters(&self, current: &Epoch, forgotten: &[NodeId]) -> (Voters, Voters) {
+        let mut voters = current.voters.clone();
+        let mut reached = self.reached(|peer| peer.phase < Phase::Leaving);
+        let all_reached = self.reached(|_| true);
+        if reached.is_empty() {
+            // The whole cluster stops. Any majority of it can start again.
+            reached = all_reached;
+        } else {
+            voters.retain(|id, _| {
+                let absence = self
+                    .links
+                    .get(id)
+                    .map(|link| self.now.saturating_sub(link.absent_since));
+                let limit = if self.gossip.stopped.contains(id) {
+                    SILENCE
+                } else {
+                    VOTER_ABSENCE
+                };
+                !all_reached.contains_key(id) && absence.is_none_or(|absence| absence < limit)
+            });
+        }
+        voters.retain(|id, _| !forgotten.contains(id));
+        voters.extend(reached.clone());
+        // Planned stops must not leave a majority of absent voters behind.
+        let mut surplus = voters.len().saturating_sub(2 * reached.len());
+        voters.retain(|id, _| {
+            let is_removed = surplus > 0 && !reached.contains_key(id);
+            surplus -= usize::from(is_removed);
+            !is_removed
+        });
+        (voters, reached)
+    }
+
+    fn next_witnesses(&self, voters: &Voters) -> Voters {
+        let nodes = self
+            .gossip
+            .nodes
+            .iter()
+            .filter(|_| voters.len().is_multiple_of(2));
+        let alive = nodes.filter(|seen| {
+            !seen.node.is_generator && seen.is_alive && seen.can_vote && !seen.is_leaving
+        });
+        alive
+            .map(|seen| (seen.node.id.clone(), seen.node.memory))
+            .collect()
+    }
+
+    /// Returns this generator and its peers for which `counts` holds, without those of another cluster.
+    fn reached(&self, counts: impl Fn(&Status) -> bool) -> Voters {
+        let origin = |node: &Status| node.roster.map(|(origin, _)| origin);
+        let nodes = self.peers().chain([&self.status]);
+        let nodes = nodes.filter(|node| origin(node) == origin(&self.status) && counts(node));
+        nodes.map(|node| (node.id.clone(), node.memory)).collect()
+    }
+
+    /// Returns the voters that an operator has declared dead, and that show no sign of life.
+    pub(super) fn forgotten_voters(&self) -> Vec<NodeId> {
+        let voters = self
+            .stored
+            .roster
+            .iter()
+            .flat_map(|roster| &roster.current.voters);
+        let forgotten = voters.filter(|(id, memory)| {
+            self.gossip
+                .forgotten
+                .get(*id)
+                .is_some_and(|until| *memory <= until)
+                && **id != self.own.id
+                && !self.status.hears.contains_key(*id)
+                && self.gossip.nodes.iter().all(|seen| seen.node.id != **id)
+        });
+        forgotten.map(|(id, _)| id.clone()).collect()
+    }
+}
