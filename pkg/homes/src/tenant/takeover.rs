@@ -36,6 +36,8 @@ pub(super) struct Claiming {
     /// The present home. It is asked first: if it objects, no promise makes it step down.
     home: Option<NodeId>,
     has_promised: bool,
+    /// Whether a generator knows an earlier term. Only the holder of the copy may have a mark of it.
+    has_predecessor: bool,
     /// The highest values in the answers.
     mark: Mark,
     state: Option<State>,
@@ -146,6 +148,7 @@ impl Step<'_> {
             term: lowest.max(highest.saturating_add(1)),
             home: home.clone(),
             has_promised: false,
+            has_predecessor: highest > 0,
             mark: Mark::default(),
             state: None,
             horizon_ms: view.horizon_ms,
@@ -202,7 +205,7 @@ impl Step<'_> {
         let is_newest = |state: &State| state.mark.version == mark.version;
         let is_proven = claiming.state.as_ref().is_some_and(is_newest)
             && view.is_covered_since(mark.epoch, &claiming.poll.accepted);
-        let is_in_doubt = !is_proven && mark != Mark::default();
+        let is_in_doubt = !is_proven && (claiming.has_predecessor || mark != Mark::default());
         let patience = if is_in_doubt {
             STATE_PATIENCE
         } else {
