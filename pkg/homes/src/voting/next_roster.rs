@@ -56,7 +56,9 @@ impl Voting {
         let casting_vote = kept.or(reached.keys().next()).filter(|_| is_tie).cloned();
         // Generators may see different distributors, so only the first one changes the witnesses.
         let witnesses = self.next_witnesses(&voters);
-        let is_first = reached.keys().next() == Some(&self.own.id);
+        let mut indirect = self.peers().flat_map(|peer| &peer.reaches);
+        let is_first = reached.keys().next() == Some(&self.own.id)
+            && !indirect.any(|id| *id < self.own.id && voters.contains_key(id));
         let is_sealed = |peer: &Status| peer.is_sealed && peer.roster == self.status.roster;
         let delay = if is_tie && current.casting_vote.is_none() {
             // If only the calls of this half work, distributors may not reach it either. The other half goes first.
