@@ -292,6 +292,12 @@ impl Voting {
             before.current.casting_vote != epoch.casting_vote
                 || !before.current.voters.keys().eq(epoch.voters.keys())
         });
+        // The proposer has reached each new voter, even if no peer of this node does.
+        for (id, link) in &mut self.links {
+            if !before.is_some_and(|before| before.current.voters.contains_key(id)) {
+                link.absent_since = self.now;
+            }
+        }
         if is_news && self.own.is_generator {
             let voters = epoch.voters.keys().cloned().collect::<Vec<_>>().join(", ");
             tracing::info!(
