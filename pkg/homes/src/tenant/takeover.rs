@@ -142,10 +142,14 @@ impl Step<'_> {
             epoch => epoch.saturating_mul(TERMS_PER_EPOCH),
         };
         let highest = probing.term.max(self.tenant.vote.promised);
+        // Two candidates with the same term would reject each other, and try again at the same time.
+        let priority = self.order.iter().rev().position(|id| *id == view.id);
         let home = probing.home.take();
         let claiming = Claiming {
             poll: Poll::new(self.host, view, self.now),
-            term: lowest.max(highest.saturating_add(1)),
+            term: lowest
+                .max(highest.saturating_add(1))
+                .saturating_add(priority.unwrap_or(0) as u64),
             home: home.clone(),
             has_promised: false,
             has_predecessor: highest > 0,
