@@ -57,7 +57,8 @@ impl Voting {
         // Generators may see different distributors, so only the first one changes the witnesses.
         let witnesses = self.next_witnesses(&voters);
         let mut indirect = self.peers().flat_map(|peer| &peer.reaches);
-        let is_first = reached.keys().next() == Some(&self.own.id)
+        let is_first = self.status.has_quorum
+            && reached.keys().next() == Some(&self.own.id)
             && !indirect.any(|id| *id < self.own.id && voters.contains_key(id));
         let is_sealed = |peer: &Status| peer.is_sealed && peer.roster == self.status.roster;
         let delay = if is_tie && current.casting_vote.is_none() {
