@@ -42,13 +42,12 @@ impl Voting {
             return None;
         }
         let (voters, reached) = self.next_voters(current, &forgotten);
-        let has_majority = |peer: &Status| {
-            compare_with_half(&voters, |id, _| {
-                id == peer.id || peer.reaches.iter().any(|other| other == id)
-            })
-            .is_gt()
+        // A half with any link to the other one would have its casting vote taken away again.
+        let is_linked = |id: &str, _| {
+            let mut nodes = self.peers().chain([&self.status]);
+            nodes.any(|node| node.id == id || node.reaches.iter().any(|other| other == id))
         };
-        let is_tie = !self.peers().chain([&self.status]).any(has_majority);
+        let is_tie = compare_with_half(&voters, is_linked).is_le();
         let kept = current
             .casting_vote
             .as_ref()
