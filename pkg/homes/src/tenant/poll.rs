@@ -18,7 +18,7 @@ pub(super) struct Poll {
     pub(super) accepted: Voters,
     /// When each generator is asked again. Never, while its call is in progress.
     retry_at: BTreeMap<NodeId, Duration>,
-    started: Duration,
+    pub(super) started: Duration,
 }
 
 impl Poll {

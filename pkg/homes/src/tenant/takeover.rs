@@ -57,6 +57,11 @@ impl Claiming {
         });
     }
 
+    /// Returns whether other candidates should wait. Large states take longer than the pause between two probes.
+    pub(super) fn is_in_time(&self, now: Duration) -> bool {
+        now < self.poll.started + STATE_PATIENCE + PATIENCE
+    }
+
     pub(super) fn check_invariants(&self, vote: &Vote) {
         debug_assert!(vote.promised <= self.term);
         debug_assert_eq!(self.has_promised, vote.promised == self.term);

@@ -36,7 +36,9 @@ pub(super) struct StoredCopy {
 
 impl Step<'_> {
     pub(super) fn answer_probe(&mut self, sender: &str, lacks_processors: bool) -> Answer {
-        if self.keeps_tenant_from(sender, lacks_processors) {
+        let is_claiming =
+            matches!(&self.tenant.role, Role::Claiming(claiming) if claiming.is_in_time(self.now));
+        if is_claiming || self.keeps_tenant_from(sender, lacks_processors) {
             return self.reply(Outcome::Occupied);
         }
         if let Role::Home(home) = &mut self.tenant.role {
