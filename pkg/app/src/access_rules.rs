@@ -5,7 +5,7 @@ use generator::TAKE_SAMPLES;
 use server::authentication::{BrowserPages, RequiredAccess, Role};
 use server::nodes::{NODE_PUSH, NODE_PUSH_ALL, NODE_TAKE_ALL_EDGES, NODE_TAKE_EDGES};
 
-use crate::cluster::{EXCHANGE, NODE_SCRAPE_PREFIX};
+use crate::cluster::{EXCHANGE, HEARTBEAT, NODE_SCRAPE_PREFIX};
 use crate::node_rpc::NodeMethod;
 use crate::pages::web_pages::html_page;
 use crate::ports::ListenerKind;
@@ -13,8 +13,9 @@ use crate::readiness::GRPC_HEALTH;
 use crate::traceql_api::grpc::generator_service::GENERATOR_QUERIES;
 
 /// Calls from other nodes. The handlers of these paths authenticate them.
-const NODE_METHODS: [&str; 6] = [
+const NODE_METHODS: [&str; 7] = [
     EXCHANGE,
+    HEARTBEAT,
     NODE_PUSH,
     NODE_PUSH_ALL,
     NODE_TAKE_EDGES,

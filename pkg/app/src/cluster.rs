@@ -4,6 +4,7 @@ mod cpu_usage;
 mod crash_loop;
 mod edge_rebalancer;
 mod health_checks;
+mod heartbeats;
 mod home_calls;
 mod node_channels;
 mod node_client;
@@ -15,7 +16,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use distributor::{DistributorMetrics, GeneratorClients, Limits};
-use generator::Homes;
+use generator::{Homes, Voter};
 use model::{Clock, ClusterSeed};
 use ring::{Identity, MemberState, Node, Ring, Role};
 use settings::Problems;
@@ -25,6 +26,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use self::cpu_usage::CpuUsage;
 pub(crate) use self::crash_loop::record_planned_stop;
 pub(crate) use self::edge_rebalancer::EdgeRebalancer;
+pub(crate) use self::heartbeats::HEARTBEAT;
 pub(crate) use self::home_calls::{EXCHANGE, HomeCalls};
 pub(crate) use self::node_client::{NodeResponse, ask_others, merge_responses};
 use self::node_reporter::NodeReporter;
@@ -33,6 +35,7 @@ use crate::component_metrics::ComponentMetrics;
 use crate::config::{AppConfig, Target, host_name};
 use crate::error::StartError;
 use crate::memory_limit::MemoryThresholds;
+use crate::readiness::Readiness;
 use crate::shutdown_group::ShutdownGroup;
 use crate::version;
 
@@ -71,6 +74,8 @@ pub(crate) struct Cluster {
     pub(crate) began: Instant,
     /// Connections to the generators.
     pub(crate) clients: GeneratorClients,
+    /// Its part in the roster of voters.
+    pub(crate) voter: Voter,
     gossip_interval: Duration,
     /// The identity of this node as it was at the start.
     node: Node,
@@ -124,6 +129,14 @@ impl Cluster {
             version: version::VERSION.into(),
             cluster_seed: ring_config.cluster_seed_fingerprint(label),
         };
+        let own = homes::Identity {
+            id: node.instance_id.clone(),
+            incarnation: node.incarnation,
+            memory: node.incarnation,
+            zone: ring_config.instance_availability_zone.clone(),
+            is_generator: config.target.generates(),
+        };
+        let voter = Voter::open(own, &config.storage.path, clock.clone(), Instant::now());
         let is_open = !settings.bind.ip().is_loopback();
         let of_ring = metrics.ring.clone();
         let ring = Ring::start(settings, identity, clock, of_ring, &background.tasks).await?;
@@ -144,6 +157,7 @@ impl Cluster {
         .map_err(StartError::GeneratorClient)?;
         Ok(Self {
             clients,
+            voter,
             node,
             ring,
             seed: ring_config.cluster_seed(label),
@@ -171,7 +185,8 @@ impl Cluster {
     /// traces to the wrong ones or find none. Later changes of the ring do not matter here.
     ///
     /// Cancel-safe.
-    pub(crate) async fn accept_spans(&self) {
+    pub(crate) async fn accept_spans(&self, readiness: &Readiness) {
+        self.until_answered(readiness).await;
         let role = self.ring.identity().role;
         if role.generates() || !role.distributes() {
             self.ring.set_state(MemberState::Active);
@@ -190,6 +205,9 @@ impl Cluster {
                      memberlist.join_members, cluster_label and secret_keys"
                 );
                 settled.await;
+            }
+            if !role.generates() {
+                self.until_answered(readiness).await;
             }
             self.ring.set_state(MemberState::Active);
         }

@@ -176,6 +176,9 @@ impl Routes<'_> {
             };
             router = self.once_restored(service.routes(nodes.clone(), limit));
         }
+        if let Some(cluster) = &self.services.cluster {
+            router = router.merge(self.once_restored(cluster.heartbeat_routes(nodes.clone())));
+        }
         if let Some(generator) = &self.generator {
             services = &[PUSH_SERVICE];
             let mut routes = generator.push_routes(self.tenancy, limit, self.budget.clone());

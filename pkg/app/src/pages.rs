@@ -138,12 +138,19 @@ impl Pages {
 }
 
 async fn ready(State(pages): State<Pages>) -> impl IntoResponse {
-    match (pages.readiness.stage(), pages.readiness.fault()) {
+    match (pages.readiness.stage(), pages.readiness.reason()) {
         (Stage::Joining | Stage::Running, Some(fault)) => (
             StatusCode::SERVICE_UNAVAILABLE,
             format!("joining: {fault}\n"),
         ),
-        (Stage::Running, None) => (StatusCode::OK, "ready\n".to_owned()),
+        (Stage::Running, None) => {
+            // Failures of other nodes must not take a working one out of service.
+            let problems = pages.ring.iter().flat_map(ring_status::own_problems);
+            (
+                StatusCode::OK,
+                problems.fold("ready\n".to_owned(), |text, problem| text + &problem + "\n"),
+            )
+        }
         (stage @ (Stage::Starting | Stage::Joining | Stage::Stopping), _) => {
             (StatusCode::SERVICE_UNAVAILABLE, format!("{stage}\n"))
         }

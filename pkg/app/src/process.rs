@@ -40,6 +40,8 @@ pub(crate) struct Process {
     pub(crate) operator_commands: Option<OperatorCommands>,
     /// Listeners that accept spans.
     pub(crate) intake: ShutdownGroup,
+    /// The internal listener of a generator in a cluster. Others need its votes for their last samples.
+    pub(crate) voting: ShutdownGroup,
     /// All other listeners.
     pub(crate) pages: ShutdownGroup,
     /// Forwarders. They receive spans until the intake is closed.
@@ -86,7 +88,7 @@ impl Process {
     pub(crate) async fn accept_spans(&self) {
         if let Some(cluster) = &self.cluster {
             self.readiness.until_no_fault().await;
-            cluster.accept_spans().await;
+            cluster.accept_spans(&self.readiness).await;
         }
         self.readiness.enter(Stage::Running);
     }
@@ -110,7 +112,6 @@ impl Process {
         let left = || self.limits.whole.saturating_sub(start.elapsed());
 
         if let (Some(calls), Some(role)) = (&self.home_calls, &self.local_generator) {
-            // Other generators fetch the tenants over the internal listener, which is part of the intake.
             let for_delivery = self.limits.flush.min(left() / 3);
             calls
                 .hand_over(&role.remote_write, for_delivery, left() / 6)
@@ -127,6 +128,10 @@ impl Process {
             .await;
         if !running.is_empty() {
             tracing::warn!(?running, "intake did not close in time");
+        }
+
+        if let Some(calls) = &self.home_calls {
+            calls.reject_pushes().await;
         }
 
         let before_closing = || left().saturating_sub(CLOSE_LIMIT);
@@ -147,6 +152,8 @@ impl Process {
                 tracing::error!("the last collection did not finish in time; its samples are lost");
             }
         }
+        self.voting.shutdown.trigger();
+        self.voting.tasks.join(CLOSE_LIMIT).await;
         if let Some(cluster) = &self.cluster {
             // The ring is left only now, because distributors needed the responses to all their
             // pushes.

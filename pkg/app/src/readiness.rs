@@ -37,6 +37,8 @@ pub(crate) struct Readiness {
     stage: watch::Sender<Stage>,
     /// The reason why a generator is not ready, whatever its stage.
     fault: watch::Sender<Option<String>>,
+    /// The reason why no other node answers this one at its start.
+    unanswered: watch::Sender<Option<String>>,
     health: Health,
 }
 
@@ -46,6 +48,7 @@ impl Readiness {
         Self {
             stage: watch::Sender::new(Stage::Starting),
             fault: watch::Sender::new(None),
+            unanswered: watch::Sender::new(None),
             health,
         }
     }
@@ -62,6 +65,15 @@ impl Readiness {
 
     pub(crate) fn fault(&self) -> Option<String> {
         self.fault.borrow().clone()
+    }
+
+    pub(crate) fn set_unanswered(&self, reason: Option<String>) {
+        self.unanswered.send_replace(reason);
+    }
+
+    /// Returns the reason why the process is not ready, if its stage does not say it.
+    pub(crate) fn reason(&self) -> Option<String> {
+        self.fault().or_else(|| self.unanswered.borrow().clone())
     }
 
     /// Waits until there is no fault. Cancel-safe.

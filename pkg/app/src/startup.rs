@@ -62,7 +62,8 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
     let tenancy = Tenancy {
         multitenancy_enabled: config.multitenancy_enabled,
     };
-    let [intake, pages, forwarding, background] = [(); 4].map(|()| ShutdownGroup::default());
+    let [intake, voting, pages, forwarding, background] =
+        [(); 5].map(|()| ShutdownGroup::default());
 
     // Checks come first, so that nothing has started if they fail.
     let drain_timeout = config
@@ -262,7 +263,14 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
     for port in ports {
         let router = routes.for_port(&port);
         let accepts_spans = port.kinds.iter().any(|kind| kind.accepts_spans());
-        let part = if accepts_spans { &intake } else { &pages };
+        let has_votes = homes.is_some() && port.kinds.contains(&ListenerKind::Internal);
+        let part = if has_votes {
+            &voting
+        } else if accepts_spans {
+            &intake
+        } else {
+            &pages
+        };
         port.listener
             .serve(router, port.options, part.shutdown.clone(), &part.tasks);
     }
@@ -300,6 +308,7 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         edge_rebalancer,
         operator_commands,
         intake,
+        voting,
         pages,
         forwarding,
         background,

@@ -4,7 +4,6 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
 
 use lifecycle::{Shutdown, TaskGroup};
 use model::{ClockState, Push, PushError, PushOutcome, PushSpans, TenantId};
@@ -15,7 +14,7 @@ use span_store::{SpanStore, TenantLimits};
 
 use crate::activity::ActivityReport;
 use crate::dependencies::Dependencies;
-use crate::homes::{ClusterIdentity, HomeMetrics, Homes, Spool};
+use crate::homes::{HomeMetrics, Homes, Spool, Voter};
 use crate::inspection_report::{self, InspectionReport};
 use crate::instance::{CollectionKind, ImportEdgesError, TenantLoad, TenantOverview};
 use crate::processor_estimate::{ProcessorEstimate, ProcessorEstimateError};
@@ -46,16 +45,11 @@ impl Generator {
     /// Creates a generator for a cluster.
     pub fn in_cluster(
         dependencies: Dependencies,
-        identity: ClusterIdentity,
+        voter: Voter,
+        seed: model::ClusterSeed,
         metrics: HomeMetrics,
     ) -> Self {
-        let homes = Homes::new(
-            dependencies,
-            identity,
-            metrics,
-            Box::new(Spool),
-            Instant::now(),
-        );
+        let homes = Homes::new(dependencies, voter, seed, metrics, Box::new(Spool));
         Self {
             tenants: Arc::clone(&homes.tenants),
             homes: Some(homes),

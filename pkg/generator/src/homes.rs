@@ -1,24 +1,22 @@
-//! One writer for each tenant: leader election with a replicated state, for all tenants of a generator.
+//! A generator of a cluster: runs the state machines of the crate `homes` on the series of its tenants.
 //!
-//! The first generator in a tenant's order is its *home*. Only the home has its series and writes samples. Other
-//! generators that get its spans are *helpers*, and send increments to the home. At each collection the home
-//! copies its state to the next generator. A new home asks all generators for their copies and continues the
-//! newest. docs/home-protocol.md has the rules.
+//! Only a tenant's *home* has its series and writes samples. Other generators that get its spans are *helpers*, and
+//! send increments to the home. docs/home-protocol.md has the rules.
 //!
 //! This module does no I/O over the network and has no timers. Its caller reports the ring with
 //! [`Homes::tick`], sends the [`Call`]s, and passes on the calls of other generators.
 
+mod awaited;
 mod calls;
-mod cluster_view;
 mod earlier_buckets;
-mod increments;
+mod entry;
 mod metrics;
-mod replication;
+mod series_host;
 mod shared_targets;
 mod shutdown;
 mod state_files;
-mod takeover;
-mod tenant_home;
+mod voter;
+mod wire;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -28,21 +26,25 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use homes::{Collection, Step};
 use model::{ClusterSeed, TenantId};
 use overrides::{Processor, TenantConfig};
 use parking_lot::{Mutex, RwLock};
-use ring::{MeasuredTenant, ShardSettings, TenantReport};
+use ring::{MeasuredTenant, Placement, ShardSettings, TenantReport};
 use telemetry::LogThrottle;
 
+use self::awaited::Awaited;
 pub use self::calls::Call;
 use self::calls::Outbox;
-use self::cluster_view::{Awaited, ClusterView};
-pub use self::cluster_view::{Observation, has_quorum};
+use self::entry::Entry;
 pub use self::metrics::HomeMetrics;
-use self::tenant_home::{Step, TenantHome};
+pub use self::voter::{Observation, Voter};
 use crate::dependencies::Dependencies;
-use crate::instance::{HeldSamples, Instance};
+use crate::instance::{CollectionKind, HeldSamples, Instance};
 use crate::tenant_instances::Tenants;
+
+/// How long counts may wait for a home before that is reported.
+const LONG_WAIT: Duration = Duration::from_secs(10);
 
 /// The CPU time of a push with its connection, relative to the time that the processors take.
 const PUSH_COST_FACTOR: f64 = 2.0;
@@ -52,17 +54,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The least time between two warnings about a wrong setting.
 const SETTING_LOG_INTERVAL: Duration = Duration::from_secs(10 * 60);
-
-/// The identity of a generator in its cluster.
-#[derive(Clone, Debug)]
-pub struct ClusterIdentity {
-    /// Its id in the ring.
-    pub id: Arc<str>,
-    /// A number that increases with each start.
-    pub incarnation: u64,
-    /// The seed of the hashes by which generators recognize pushes.
-    pub seed: ClusterSeed,
-}
 
 /// A generator of a cluster, as the home or helper of its tenants. Clones share everything.
 ///
@@ -76,24 +67,27 @@ pub struct Homes {
 /// The protocol state of all tenants on this generator.
 #[derive(Debug)]
 struct HomeState {
-    identity: ClusterIdentity,
+    voter: Voter,
     metrics: HomeMetrics,
     outlet: Box<dyn Outlet>,
-    view: ArcSwap<ClusterView>,
-    started: Instant,
+    /// The ring by which homes are chosen. It is empty while generators are `awaited`.
+    placement: ArcSwap<Placement>,
     awaited: Mutex<Option<Awaited>>,
     /// The other generators when this one began to stop. They may stop at the same time.
     generators_before_stop: Mutex<Vec<String>>,
-    entries: RwLock<BTreeMap<TenantId, Arc<Mutex<TenantHome>>>>,
+    entries: RwLock<BTreeMap<TenantId, Arc<Mutex<Entry>>>>,
     /// The value of [`Tenants::changes`] at the last tick.
     seen_instances: AtomicU64,
     outbox: Outbox,
-    /// The last number of any increments or attempt.
+    /// The last number of any increments or poll.
     sequence: AtomicU64,
     /// Whether tenants may move although receivers do not have all their samples.
     may_leave_samples: AtomicBool,
     /// Whether the generator accepts no more pushes.
     is_stopping: AtomicBool,
+    /// Whether its votes are saved, so that it must cast no more.
+    is_saved: RwLock<bool>,
+    doubt_log: LogThrottle,
     loss_log: LogThrottle,
     unconfirmed_log: LogThrottle,
     rejection_log: LogThrottle,
@@ -117,18 +111,17 @@ impl Homes {
     /// Starts without tenants.
     pub(crate) fn new(
         dependencies: Dependencies,
-        identity: ClusterIdentity,
+        voter: Voter,
+        seed: ClusterSeed,
         metrics: HomeMetrics,
         outlet: Box<dyn Outlet>,
-        started: Instant,
     ) -> Self {
-        let tenants = Arc::new(Tenants::new(dependencies, Some(identity.seed)));
+        let tenants = Arc::new(Tenants::new(dependencies, Some(seed)));
         let state = Arc::new(HomeState {
-            identity,
+            voter,
             metrics,
             outlet,
-            view: ArcSwap::default(),
-            started,
+            placement: ArcSwap::default(),
             awaited: Mutex::default(),
             generators_before_stop: Mutex::default(),
             entries: RwLock::default(),
@@ -137,6 +130,8 @@ impl Homes {
             sequence: AtomicU64::new(0),
             may_leave_samples: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
+            is_saved: RwLock::new(false),
+            doubt_log: LogThrottle::new(LOG_INTERVAL),
             loss_log: LogThrottle::new(LOG_INTERVAL),
             unconfirmed_log: LogThrottle::new(LOG_INTERVAL),
             rejection_log: LogThrottle::new(LOG_INTERVAL),
@@ -147,8 +142,10 @@ impl Homes {
     }
 
     /// Does what is due for all tenants. Call this every 100 ms, from one thread.
-    pub fn tick(&self, observation: Observation, now: Instant) {
-        self.observe(observation, now);
+    pub fn tick(&self, placement: Arc<Placement>, now: Instant) {
+        if !self.awaits_generators(&placement, now) {
+            self.state.placement.store(placement);
+        }
         let changes = self.tenants.changes();
         let have_instances_changed =
             self.state.seen_instances.swap(changes, Ordering::Relaxed) != changes;
@@ -157,50 +154,73 @@ impl Homes {
                 self.entry(&tenant);
             }
         }
-        let view = self.state.view.load_full();
+        let voter = &self.state.voter;
+        let (view, placement, time) = (voter.view(), self.state.placement.load(), voter.time(now));
+        let mut is_proven = true;
         let (mut homes, mut waiting, mut copy_bytes) = (0, 0, 0);
         let mut example = None;
         for (tenant, entry) in self.entries() {
             // A large tenant keeps its lock for a whole collection, which must not delay the others.
             let Some(mut entry) = entry.try_lock() else {
                 homes += usize::from(self.tenants.get(&tenant).is_some_and(|it| it.is_home()));
+                is_proven = false;
                 continue;
             };
             if entry.is_removed {
                 continue;
             }
-            if have_instances_changed || !entry.is_resting(&view, now) {
-                let mut step = Step::new(self, &tenant, &mut entry, now);
-                step.tick();
-                if step.has_waited_long() {
-                    waiting += 1;
-                    example.get_or_insert_with(|| tenant.clone());
-                }
-                if step.is_unused() {
-                    entry.is_removed = true;
+            if have_instances_changed || !entry.is_resting(&view, &placement, time) {
+                entry.tick(self, &tenant, now);
+                if entry.is_removed {
                     self.state.entries.write().remove(&tenant);
                 }
             }
-            homes += usize::from(entry.was_home);
-            copy_bytes += entry.copy_bytes();
+            if entry.machine.has_waited(LONG_WAIT, time) {
+                waiting += 1;
+                example.get_or_insert_with(|| tenant.clone());
+            }
+            is_proven &= !entry.machine.needs_earlier_voters(&view);
+            homes += usize::from(entry.machine.is_home());
+            copy_bytes += entry.machine.copy_bytes();
         }
+        if is_proven {
+            voter.note_proven_epoch(view.epoch());
+        }
+        self.state
+            .metrics
+            .set_quorum(voter.has_quorum() != Some(false));
         self.state.metrics.set_tenants(homes, waiting, copy_bytes);
         if let Some(tenant) = example.filter(|_| self.state.waiting_log.admit().is_some()) {
             tracing::warn!(
                 tenants = waiting,
                 example = %tenant,
-                "no home takes the counts of some tenants, so they wait here; all live generators must reach \
-                 each other's internal gRPC port"
+                "no home takes the counts of some tenants, so they wait here; `spanmillctl ring` names \
+                 the generators that do not answer"
             );
         }
     }
 
-    /// Collects a tenant if this is its home. The samples are sent once the next generator has a copy.
+    /// Collects a tenant if this is its home. The samples are sent once a quorum has confirmed them.
     pub(crate) fn collect(&self, tenant: &TenantId, now: Instant) {
-        self.with_tenant(tenant, now, |step| step.collect());
+        match self
+            .tenants
+            .get(tenant)
+            .filter(|instance| !instance.is_home())
+        {
+            Some(helper) => self.with_tenant(tenant, now, |step| {
+                if !step.tenant.is_home() {
+                    helper.collect(CollectionKind::Held);
+                }
+                // This frees its idle label sets.
+                if !step.host.has_counts() {
+                    step.take_counts();
+                }
+            }),
+            None => self.with_tenant(tenant, now, |step| step.collect(Some(Collection::Regular))),
+        }
     }
 
-    /// Returns a snapshot of a tenant's series once the next generator has a copy of it. The channel closes if
+    /// Returns a snapshot of a tenant's series once a quorum has confirmed it. The channel closes if
     /// this generator is not the home.
     pub(crate) fn confirmed_series(
         &self,
@@ -208,7 +228,12 @@ impl Homes {
         now: Instant,
     ) -> mpsc::Receiver<Bytes> {
         let (sender, receiver) = mpsc::sync_channel(1);
-        self.with_tenant(tenant, now, |step| step.add_scrape(sender));
+        self.with_entry(tenant, |entry| {
+            if entry.machine.is_home() && self.has_quorum() {
+                entry.series.scrapes.push(sender);
+                entry.step(self, tenant, now, |step| step.collect(None));
+            }
+        });
         receiver
     }
 
@@ -216,11 +241,19 @@ impl Homes {
     pub(crate) fn has_counts(&self, tenant: &TenantId) -> bool {
         let entry = self.state.entries.read().get(tenant).cloned();
         // A takeover holds the lock for long, and the caller must not block.
-        entry.is_some_and(|entry| entry.try_lock().is_none_or(|entry| entry.has_counts()))
-            || self
-                .tenants
-                .get(tenant)
-                .is_some_and(|it| it.role().has_increments())
+        entry.is_some_and(|entry| {
+            entry
+                .try_lock()
+                .is_none_or(|entry| entry.machine.has_counts())
+        }) || self
+            .tenants
+            .get(tenant)
+            .is_some_and(|it| it.role().has_increments())
+    }
+
+    /// Returns whether this generator reaches enough others to write samples.
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.state.voter.view().own.has_quorum
     }
 
     /// Deletes the copy and the increments of a tenant that is being deleted.
@@ -258,24 +291,29 @@ impl Homes {
         self.state.metrics.homes()
     }
 
-    /// Runs an operation under the lock of a tenant.
+    /// Runs a step of a tenant's state machine.
     fn with_tenant<T>(
         &self,
         tenant: &TenantId,
         now: Instant,
         run: impl FnOnce(&mut Step<'_>) -> T,
     ) -> T {
+        self.with_entry(tenant, |entry| entry.step(self, tenant, now, run))
+    }
+
+    /// Runs an operation under the lock of a tenant.
+    fn with_entry<T>(&self, tenant: &TenantId, run: impl FnOnce(&mut Entry) -> T) -> T {
         loop {
             let entry = self.entry(tenant);
             let mut entry = entry.lock();
             // A tick may have removed it while this thread waited.
             if !entry.is_removed {
-                return run(&mut Step::new(self, tenant, &mut entry, now));
+                return run(&mut entry);
             }
         }
     }
 
-    fn entry(&self, tenant: &TenantId) -> Arc<Mutex<TenantHome>> {
+    fn entry(&self, tenant: &TenantId) -> Arc<Mutex<Entry>> {
         let known = self.state.entries.read().get(tenant).cloned();
         known.unwrap_or_else(|| {
             let mut entries = self.state.entries.write();
@@ -283,7 +321,7 @@ impl Homes {
         })
     }
 
-    fn entries(&self) -> Vec<(TenantId, Arc<Mutex<TenantHome>>)> {
+    fn entries(&self) -> Vec<(TenantId, Arc<Mutex<Entry>>)> {
         let tenants = self.state.entries.read();
         tenants
             .iter()

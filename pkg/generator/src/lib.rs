@@ -58,6 +58,7 @@ mod tenant_deletion;
 mod tenant_instances;
 mod time_slack;
 
+pub use self::homes::{Call, HomeMetrics, Homes, Observation, Voter, shard_settings};
 pub use activity::{
     ActivityMemory, ActivityReport, Durations, EdgeActivity, EndpointActivity, InstanceActivity,
     MinuteActivity, Requests, ServiceActivity, ServiceDetail, SpanMetricNames, TraceActivity,
@@ -65,9 +66,6 @@ pub use activity::{
 pub use config::GeneratorConfig;
 pub use dependencies::Dependencies;
 pub use generator::Generator;
-pub use homes::{
-    Call, ClusterIdentity, HomeMetrics, Homes, Observation, has_quorum, shard_settings,
-};
 pub use inspection_report::{InspectionReport, ReasonExample, SpanDiscards};
 pub use instance::{ImportEdgesError, TenantLoad, TenantOverview, destinations, limits};
 pub use metrics::{Discards, GeneratorMetrics};

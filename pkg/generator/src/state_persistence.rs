@@ -72,6 +72,9 @@ pub(crate) fn restore(tenants: &Tenants, homes: Option<&Homes>) -> RestoredState
         tenants: Vec::new(),
         is_unlisted: false,
     };
+    if let Some(homes) = homes {
+        homes.restore_votes();
+    }
     let Some(state_dir) = &read.state_dir else {
         return read;
     };

@@ -84,7 +84,11 @@ impl TenantDeletion {
             // References that existed before are dropped when their push or scrape ends.
             match Arc::try_unwrap(shared) {
                 Ok(instance) => {
-                    let collected = instance.collect(CollectionKind::Deletion);
+                    // A home without a quorum may have a successor, which ends the series.
+                    let may_write = self.homes.as_ref().is_none_or(Homes::has_quorum);
+                    let collected = may_write
+                        .then(|| instance.collect(CollectionKind::Deletion))
+                        .flatten();
                     let last_ms = instance.collector.last_sample_ms();
                     self.tenants.note_deletion(&self.tenant, last_ms);
                     return Ok(Some(collected.map_or(0, |it| it.ended)));

@@ -3,8 +3,11 @@
 //! Nodes gossip their reports. Each node derives the same [`Assignments`] from them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
+use crate::member::{Member, MemberState};
 
 /// The sizes and homes of large tenants, by tenant id.
 pub type Assignments = BTreeMap<String, Assignment>;
@@ -21,6 +24,12 @@ pub struct NodeReport {
     pub tenants: Vec<TenantReport>,
     /// The ids of live generators to which it cannot push spans.
     pub unreachable: Vec<String>,
+    /// Whether it reaches enough generators to write samples; `None` if it is no generator, or cannot tell yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub has_quorum: Option<bool>,
+    /// The ids of generators that do not answer its heartbeats, each with the reason.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unanswered: BTreeMap<String, String>,
 }
 
 /// The load, size and home of a large tenant, as one generator reports them.
@@ -61,6 +70,25 @@ pub struct Assignment {
 }
 
 impl NodeReport {
+    /// Takes the spans away from generators without a quorum, unless no other one could write their samples either.
+    pub fn suspend_minority(reports: &[(Arc<str>, Self)], members: &mut [Member]) {
+        let has_quorum = |member: &Member| {
+            let (_, report) = reports.iter().find(|(id, _)| *id == member.id)?;
+            report.has_quorum.filter(|_| member.owns_tokens())
+        };
+        if members
+            .iter()
+            .any(|member| has_quorum(member) == Some(true))
+        {
+            for member in members
+                .iter_mut()
+                .filter(|member| has_quorum(member) == Some(false))
+            {
+                (member.state, member.tokens) = (MemberState::Joining, 0);
+            }
+        }
+    }
+
     /// Returns the assignments that follow from the reports of all live nodes: for each tenant the largest size
     /// and the latest choice. Tenants for which nothing follows are left out.
     ///

@@ -19,12 +19,17 @@ impl ProtocolVersions {
     /// The versions that this release supports.
     pub const OURS: Self = Self {
         oldest: 1,
-        latest: 1,
+        latest: 2,
     };
 
     /// Creates a range; `None` if `oldest` is later than `latest`.
     pub fn new(oldest: u16, latest: u16) -> Option<Self> {
         (oldest <= latest).then_some(Self { oldest, latest })
+    }
+
+    /// Returns whether the node takes part in the roster of voters, which version 2 adds.
+    pub fn has_roster(self) -> bool {
+        self.latest >= 2
     }
 
     /// Parses the text form.

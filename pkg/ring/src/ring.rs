@@ -26,6 +26,7 @@ use crate::gossip::{self, DatagramSocket, Gossip, MemberStatus, StoppedGenerator
 use crate::lifecycler::Lifecycler;
 use crate::member::{Member, MemberState, Role};
 use crate::metrics::RingMetrics;
+use crate::node_report::NodeReport;
 use crate::peers::Peers;
 use crate::protocol_versions::ProtocolVersions;
 use crate::ring_view::RingView;
@@ -82,6 +83,7 @@ pub(crate) struct Shared {
     view: RingView,
     members: ArcSwap<Vec<MemberStatus>>,
     stopped: ArcSwap<Vec<StoppedGenerator>>,
+    forgotten: ArcSwap<BTreeMap<String, u64>>,
     own: Mutex<OwnState>,
     pub(crate) peers: Mutex<Peers>,
     settings: Mutex<SettingsComparison>,
@@ -184,6 +186,7 @@ impl Ring {
             view: RingView::default(),
             members: ArcSwap::default(),
             stopped: ArcSwap::default(),
+            forgotten: ArcSwap::default(),
             own: Mutex::new(OwnState {
                 lifecycler: Lifecycler::new(identity.role, now),
                 load: 0.0,
@@ -329,14 +332,26 @@ impl Ring {
     pub fn forget(&self, id: &str) -> Result<(), ForgetError> {
         let members = self.members();
         let member_status = members.iter().find(|status| &*status.member.id == id);
-        let member = &member_status.ok_or(ForgetError::Unknown)?.member;
-        if member.is_alive {
-            return Err(ForgetError::Alive);
-        }
-        let entry = (member.incarnation, time::now());
+        let is_missed = |(_, report): &(_, NodeReport)| report.unanswered.contains_key(id);
+        let incarnation = match member_status.map(|status| &status.member) {
+            Some(member) if member.is_alive => return Err(ForgetError::Alive),
+            Some(member) => member.incarnation,
+            // Generators remember a voter for longer than gossip does. An incarnation is a start time.
+            None if self.reports().iter().any(is_missed) => {
+                self.0.clock.unix_millis().unsigned_abs()
+            }
+            None => return Err(ForgetError::Unknown),
+        };
+        let entry = (incarnation, time::now());
         self.0.own.lock().forgotten.insert(id.to_owned(), entry);
         self.0.changed.notify_one();
         Ok(())
+    }
+
+    /// Returns the nodes that an operator asked any node to forget in the last ten minutes, each
+    /// with its last incarnation.
+    pub fn forgotten(&self) -> Arc<BTreeMap<String, u64>> {
+        self.0.forgotten.load_full()
     }
 
     /// Tells the other nodes that this one will not start again, and that object storage has its
@@ -400,10 +415,13 @@ impl Shared {
         now: Instant,
     ) {
         let Membership {
-            members,
+            mut members,
             duplicate,
             stopped,
+            forgotten,
         } = membership;
+        let list = self.apply_reports(&mut members);
+        self.forgotten.store(Arc::new(forgotten));
         self.stopped.store(Arc::new(stopped));
         self.record_duplicate(duplicate, now);
         self.log_incompatible(&members);
@@ -414,8 +432,6 @@ impl Shared {
         self.metrics.own(state, tokens, duplicate.is_some());
         self.metrics.members(&members, desired_generators(&members));
         self.metrics.protocol(common_protocol(&members));
-        let list: Vec<_> = members.iter().map(|status| status.member.clone()).collect();
-        self.update_assignments(&members);
         self.members.store(Arc::new(members));
         if self.view.placement().members() != list {
             self.metrics.changes.inc();

@@ -6,7 +6,7 @@ use axum::Router;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use generator::{Call, Homes, Observation};
+use generator::{Call, Homes};
 use remote_write::RemoteWrite;
 use server::NodeAuthentication;
 use tokio::task::spawn_blocking;
@@ -22,16 +22,10 @@ use crate::shutdown_group::ShutdownGroup;
 pub(crate) const EXCHANGE: &str = "/spanmill.v1.Homes/Exchange";
 
 /// The time between two ticks.
-const TICK: Duration = Duration::from_millis(100);
-
-/// The rounds of gossip after which a node counts as silent: half of those after which it is dead.
-const SILENT_ROUNDS: u32 = 4;
+pub(super) const TICK: Duration = Duration::from_millis(100);
 
 /// The maximum size of a call, which limits the state of one tenant: some 25 million series.
 const MAX_REQUEST_BYTES: usize = 256 << 20;
-
-/// The maximum size of a response, which can have the states of many tenants.
-const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
 /// How often a stop checks whether other generators have everything.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -58,10 +52,15 @@ impl HomeCalls {
         let ticks = calls.clone();
         calls.group.tasks.spawn_thread("homes", move || {
             while !ticks.group.shutdown.wait_blocking(TICK) {
-                ticks.homes.tick(ticks.observe(), Instant::now());
+                ticks
+                    .homes
+                    .tick(ticks.cluster.ring.view().placement(), Instant::now());
             }
         });
         calls.group.tasks.spawn("home-calls", calls.clone().run());
+        calls
+            .group
+            .spawn_until_shutdown("heartbeats", calls.cluster.clone().send_heartbeats());
         calls
     }
 
@@ -72,21 +71,6 @@ impl HomeCalls {
             answered.unwrap_or_else(|error| Err(Status::internal(error.to_string())))
         };
         routes_for_nodes([EXCHANGE], MAX_REQUEST_BYTES, authentication, answer)
-    }
-
-    fn observe(&self) -> Observation {
-        let (ring, silence) = (
-            &self.cluster.ring,
-            self.cluster.gossip_interval * SILENT_ROUNDS,
-        );
-        let members = ring.members();
-        let silent = members
-            .iter()
-            .filter(|status| !status.is_self && status.heartbeat_age > silence);
-        Observation {
-            placement: ring.view().placement(),
-            silent: silent.map(|status| status.member.id.clone()).collect(),
-        }
     }
 
     async fn run(self) {
@@ -104,24 +88,16 @@ impl HomeCalls {
     }
 
     async fn make(&self, call: Call) {
-        let (channel, message) = (
-            self.channels.get(&self.cluster, &call.to),
-            call.message.clone(),
-        );
-        let exchange = self
-            .cluster
-            .unary(channel, EXCHANGE, message, MAX_RESPONSE_BYTES);
-        let response = match timeout(call.timeout, exchange).await {
-            Ok(Ok(response)) => Some(response),
-            Ok(Err(status)) => {
-                tracing::debug!(generator = %call.to.id, error = status.message(), "a call about homes has failed");
-                None
-            }
-            Err(_) => {
-                self.channels.discard(&call.to);
-                None
-            }
-        };
+        let response = self
+            .channels
+            .call(
+                &self.cluster,
+                &call.to,
+                EXCHANGE,
+                call.message.clone(),
+                call.timeout,
+            )
+            .await;
         self.blocking(|homes| homes.finish(call, response, Instant::now()))
             .await;
     }
@@ -175,6 +151,11 @@ impl HomeCalls {
                 tracing::warn!(tenants, "other generators have not taken all tenants in time; they continue from their copies");
             }
         }
+    }
+
+    /// Rejects new pushes, and waits for those in progress.
+    pub(crate) async fn reject_pushes(&self) {
+        self.blocking(Homes::reject_pushes).await;
     }
 
     /// Collects the remaining tenants a last time, sends the last increments, and ends all calls. Waits for at most

@@ -42,6 +42,8 @@ impl NodeReporter {
         let mut report = self.tenants(now).unwrap_or_default();
         self.update_unreachable();
         report.unreachable.clone_from(&self.unreachable);
+        let voter = &self.cluster.voter;
+        (report.has_quorum, report.unanswered) = (voter.has_quorum(), voter.unanswered());
         self.cluster.ring.set_report(&report);
     }
 

@@ -19,6 +19,7 @@ use overrides::Overrides;
 use ring::{ForgetError, MemberStatus, NodeReport, Ring, shares};
 use serde::Deserialize;
 
+pub(super) use self::problems::own_problems;
 use super::rejection::Rejection;
 use super::web_pages::html_page;
 use crate::request_origin::RequestOrigin;

@@ -6,9 +6,7 @@ use std::thread::available_parallelism;
 use distributor::{
     ClusterPusher, ClusterPusherDependencies, Distributor, Forwarders, Limits, LocalGenerator,
 };
-use generator::{
-    ActivityMemory, ClusterIdentity, Dependencies, Generator, NodePushDependencies, NodePushService,
-};
+use generator::{ActivityMemory, Dependencies, Generator, NodePushDependencies, NodePushService};
 use model::{Clock, Push, PushError, PushOutcome, PushSpans};
 use overrides::Overrides;
 use remote_write::RemoteWrite;
@@ -98,14 +96,12 @@ pub(super) fn start_generator(common: &Common<'_>) -> Result<GeneratorRole, Star
         span_store: Some(Arc::new(span_store)),
     };
     let generator = match &common.cluster {
-        Some(cluster) => {
-            let identity = ClusterIdentity {
-                id: Arc::clone(&cluster.ring.identity().id),
-                incarnation: cluster.ring.identity().incarnation,
-                seed: cluster.seed,
-            };
-            Generator::in_cluster(dependencies, identity, common.metrics.homes.clone())
-        }
+        Some(cluster) => Generator::in_cluster(
+            dependencies,
+            cluster.voter.clone(),
+            cluster.seed,
+            common.metrics.homes.clone(),
+        ),
         None => Generator::new(dependencies),
     };
     Ok(GeneratorRole {

@@ -1,10 +1,11 @@
 //! Calls between generators (`spanmill.v1.Homes/Exchange`). One call carries requests of many tenants.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use homes::limits::{CALL_TIMEOUT, CLAIM_TIMEOUT, COPY_TIMEOUT};
+use homes::{Answer, Failure, NodeId, Outcome, Ticket};
 use model::TenantId;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -14,22 +15,11 @@ use ring::Member;
 use tokio::sync::Notify;
 use tonic::Status;
 
-use super::Homes;
-use super::replication::CONFIRMATION_TIME;
-use super::tenant_home::{Step, Version};
+use super::{Homes, shared_targets, wire};
 
 /// The number of requests in a call, and the size at which it gets no more.
 const MAX_REQUESTS: usize = 128;
 const FULL_CALL_BYTES: usize = 1 << 20;
-
-/// The timeout of a claim. Its answers have whole states.
-const CLAIM_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The timeout of a probe of a generator that seems dead. Each takeover after a crash waits for it.
-const DEAD_TIMEOUT: Duration = Duration::from_millis(300);
-
-/// The timeout of other requests, except for copies.
-const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The speed that timeouts allow for the bytes of a call, in bytes per second.
 const SLOWEST_TRANSFER: f64 = 20e6;
@@ -47,22 +37,8 @@ pub struct Call {
     tickets: Vec<(TenantId, Ticket)>,
 }
 
-/// Says what the answer to a request belongs to.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Ticket {
-    /// The number of the attempt.
-    Probe(u64),
-    Claim(u64),
-    Copy(Version),
-    LastState,
-    /// Their incarnation and sequence number.
-    Increments(u64, u64),
-    Invite,
-    Forget,
-}
-
 /// The id of a generator and a timeout. Requests with the same ones share a call.
-type Destination = (Arc<str>, Duration);
+type Destination = (NodeId, Duration);
 
 /// Requests that wait for a call.
 #[derive(Debug, Default)]
@@ -79,15 +55,11 @@ struct Queued {
 }
 
 impl Outbox {
-    pub(super) fn add(&self, to: &Arc<str>, tenant: &TenantId, kind: Kind, ticket: Ticket) {
-        let timeout = match ticket {
-            Ticket::Copy(_) | Ticket::LastState => CONFIRMATION_TIME,
-            Ticket::Claim(_) => CLAIM_TIMEOUT,
-            Ticket::Probe(_) | Ticket::Increments(..) | Ticket::Invite | Ticket::Forget => TIMEOUT,
-        };
-        let request = HomeRequest {
-            tenant: tenant.to_string(),
-            kind: Some(kind),
+    pub(super) fn add(&self, to: &str, tenant: &TenantId, request: HomeRequest, ticket: Ticket) {
+        let timeout = match request.kind {
+            Some(Kind::Copy(_)) => COPY_TIMEOUT,
+            Some(Kind::Claim(_)) => CLAIM_TIMEOUT,
+            _ => CALL_TIMEOUT,
         };
         let queued = Queued {
             tenant: tenant.clone(),
@@ -96,7 +68,7 @@ impl Outbox {
         };
         self.requests
             .lock()
-            .entry((Arc::clone(to), timeout))
+            .entry((to.to_owned(), timeout))
             .or_default()
             .push(queued);
         self.added.notify_one();
@@ -116,27 +88,21 @@ impl Homes {
     /// Returns the calls to make now.
     pub fn take_calls(&self, now: Instant) -> Vec<Call> {
         let requests = std::mem::take(&mut *self.state.outbox.requests.lock());
-        let view = self.state.view.load_full();
+        let view = self.state.voter.view();
         let mut calls = Vec::new();
         for ((id, timeout), queued) in requests {
-            let Some(to) = view.member(&id) else {
-                for Queued { tenant, ticket, .. } in queued {
-                    self.with_tenant(&tenant, now, |step| {
-                        step.answered(&id, ticket, HomeAnswer::default())
-                    });
-                }
+            let Some(to) = self.state.voter.member(&id) else {
+                let tickets = queued
+                    .into_iter()
+                    .map(|queued| (queued.tenant, queued.ticket));
+                self.fail(&id, tickets, Outcome::Unsent, now);
                 continue;
-            };
-            let timeout = if to.is_alive || timeout != TIMEOUT {
-                timeout
-            } else {
-                DEAD_TIMEOUT
             };
             let mut queued = queued.into_iter().peekable();
             while queued.peek().is_some() {
                 let mut message = HomeRequests {
-                    sender: self.state.identity.id.to_string(),
-                    receiver: id.to_string(),
+                    sender: view.id.clone(),
+                    receiver: id.clone(),
                     requests: Vec::new(),
                 };
                 let (mut tickets, mut bytes) = (Vec::new(), 0);
@@ -158,15 +124,52 @@ impl Homes {
         calls
     }
 
-    /// Handles the response to a call; `None` if the call has failed.
-    pub fn finish(&self, call: Call, response: Option<Bytes>, now: Instant) {
-        let answers = response.and_then(|response| HomeAnswers::decode(response).ok());
-        let mut answers = answers.unwrap_or_default().answers.into_iter();
-        for (tenant, ticket) in call.tickets {
-            let answer = answers.next().unwrap_or_default();
-            self.with_tenant(&tenant, now, |step| {
-                step.answered(&call.to.id, ticket, answer)
+    /// Handles the result of a call.
+    pub fn finish(&self, call: Call, response: Result<Bytes, Failure>, now: Instant) {
+        let (by, mut tickets) = (&*call.to.id, call.tickets.into_iter());
+        let is_refused = response.as_ref().is_err_and(|failure| failure.is_refused);
+        let answers = response
+            .ok()
+            .and_then(|response| HomeAnswers::decode(response).ok());
+        for (answer, (tenant, ticket)) in answers
+            .unwrap_or_default()
+            .answers
+            .into_iter()
+            .zip(&mut tickets)
+        {
+            self.with_entry(&tenant, |entry| {
+                if let (Ticket::Increments(_), HomeOutcome::Accepted) = (ticket, answer.outcome())
+                    && answer.published.is_some()
+                    && let Some(helper) = self.tenants.get(&tenant)
+                {
+                    entry.series.targets.take(&helper, &answer);
+                }
+                entry.step(self, &tenant, now, |step| {
+                    step.answered(by, ticket, wire::read_answer(answer))
+                });
             });
+        }
+        let outcome = if is_refused {
+            Outcome::Unsent
+        } else {
+            Outcome::Unavailable
+        };
+        self.fail(by, tickets, outcome, now);
+    }
+
+    fn fail(
+        &self,
+        to: &str,
+        tickets: impl Iterator<Item = (TenantId, Ticket)>,
+        outcome: Outcome,
+        now: Instant,
+    ) {
+        for (tenant, ticket) in tickets {
+            let answer = Answer {
+                outcome,
+                ..Answer::default()
+            };
+            self.with_tenant(&tenant, now, |step| step.answered(to, ticket, answer));
         }
     }
 
@@ -178,67 +181,43 @@ impl Homes {
     pub fn answer(&self, message: Bytes, now: Instant) -> Result<Bytes, Status> {
         let message = HomeRequests::decode(message)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if *message.receiver != *self.state.identity.id {
+        if message.receiver != self.state.voter.view().id {
             return Err(Status::not_found("another generator has this address"));
         }
-        let sender: Arc<str> = message.sender.into();
-        let answers = message.requests.into_iter().map(|request| {
-            match (TenantId::parse(&request.tenant), request.kind) {
-                (Ok(tenant), Some(kind)) => {
-                    self.with_tenant(&tenant, now, |step| step.answer(&sender, kind))
-                }
-                // A later version may have other requests.
-                (Err(_), _) | (_, None) => HomeAnswer::default(),
-            }
+        let is_saved = self.state.is_saved.read();
+        let requests = message.requests.into_iter().filter(|_| !*is_saved);
+        let answers = requests.map(|request| {
+            self.answer_request(&message.sender, request, now)
+                .unwrap_or_default()
         });
         let answers = HomeAnswers {
             answers: answers.collect(),
         };
         Ok(answers.encode_to_vec().into())
     }
-}
 
-impl Step<'_> {
-    fn answer(&mut self, sender: &Arc<str>, kind: Kind) -> HomeAnswer {
-        match kind {
-            Kind::Probe(_) => self.answer_probe(sender),
-            Kind::Claim(term) => self.answer_claim(sender, term),
-            Kind::Forget(version) => {
-                self.forget_copy_before(version.into());
-                answer(HomeOutcome::Accepted, self.highest_term())
-            }
-            _ if self.is_closed() => HomeAnswer::default(),
-            Kind::Copy(state) => self.answer_copy(sender, state),
-            Kind::Increments(increments) => self.answer_increments(&increments),
-            Kind::Invite(_) => self.answer_invitation(),
-        }
-    }
-
-    fn answered(&mut self, by: &Arc<str>, ticket: Ticket, answer: HomeAnswer) {
-        match ticket {
-            Ticket::Probe(attempt) | Ticket::Claim(attempt) => {
-                self.attempt_answered(by, attempt, answer)
-            }
-            Ticket::Copy(version) => self.copy_answered(by, version, &answer),
-            Ticket::Increments(incarnation, sequence) => {
-                self.increments_answered(by, (incarnation, sequence), &answer);
-            }
-            Ticket::Invite => {
-                if let Some(published) = answer.published {
-                    self.forget_copy_before(published.into());
-                }
-            }
-            Ticket::LastState => self.last_state_answered(&answer),
-            Ticket::Forget => {}
-        }
-    }
-}
-
-/// Creates an answer without a state.
-pub(super) fn answer(outcome: HomeOutcome, term: u64) -> HomeAnswer {
-    HomeAnswer {
-        outcome: outcome.into(),
-        term,
-        ..HomeAnswer::default()
+    /// Returns `None` for a request that this version does not know.
+    fn answer_request(
+        &self,
+        sender: &str,
+        request: HomeRequest,
+        now: Instant,
+    ) -> Option<HomeAnswer> {
+        let tenant = TenantId::parse(&request.tenant).ok()?;
+        let increments = match &request.kind {
+            Some(Kind::Increments(increments)) => Some(increments.clone()),
+            _ => None,
+        };
+        let request = wire::read_request(request)?;
+        let answer =
+            wire::answer(self.with_tenant(&tenant, now, |step| step.answer(sender, request)));
+        let home = self
+            .tenants
+            .get(&tenant)
+            .filter(|instance| instance.is_home());
+        Some(match home.zip(increments) {
+            Some((home, increments)) => shared_targets::exchange(&home, &increments, answer),
+            None => answer,
+        })
     }
 }

@@ -53,15 +53,15 @@ impl HomeMetrics {
             ),
             lacks_quorum: registry.add(
                 "home_lacks_quorum",
-                "Whether this generator writes no samples, because it reaches fewer than half of the nodes",
+                "Whether this generator writes no samples, because it reaches no majority of the generators",
             ),
             unconfirmed_collections: registry.add(
                 "home_unconfirmed_collections",
-                "Collections whose samples were sent although the next generator did not confirm their copy",
+                "Collections whose samples were sent although no other generator took their copy",
             ),
             spans_lost: registry.add(
                 "home_spans_lost",
-                "Counted spans that are in no series, because another generator took over while this one was out of reach",
+                "Counted spans that may be in no series, because a failure left it unknown whether another generator has them",
             ),
             series_rejected: registry.add(
                 "home_series_rejected",

@@ -3,18 +3,16 @@
 //! A helper sees only some traces, and a new one has seen none. So it adds its news to its increments,
 //! and the home answers with all that it knows whenever that has changed.
 
-use std::sync::Arc;
-
+use homes::NodeId;
 use proto::cluster::{HomeAnswer, Increments};
 
-use super::tenant_home::Step;
 use crate::instance::Instance;
 
 /// The versions of learned targets that a helper has exchanged with a home.
 #[derive(Debug, Default)]
 pub(super) struct SharedTargets {
     /// The id and incarnation of that home.
-    home: Option<(Arc<str>, u64)>,
+    home: (NodeId, u64),
     /// The helper's version that the home has, the one that is on its way, and the home's version
     /// that the helper has.
     confirmed: u64,
@@ -22,39 +20,31 @@ pub(super) struct SharedTargets {
     received: u64,
 }
 
-impl Step<'_> {
-    /// Returns increments for a home with the helper's targets, if the home lacks their last change.
-    pub(super) fn with_targets(
+impl SharedTargets {
+    /// Adds the helper's targets to increments for a home, if the home lacks their last change.
+    pub(super) fn offer(
         &mut self,
-        home: &Arc<str>,
-        mut increments: Increments,
-    ) -> Increments {
-        let Some(helper) = self.instance.clone().filter(|it| !it.is_home()) else {
-            return increments;
-        };
-        let home = (self.view.member(home)).map(|it| (Arc::clone(home), it.incarnation));
-        let shared = &mut self.entry.as_helper.targets;
-        if shared.home != home {
-            *shared = SharedTargets {
+        helper: &Instance,
+        home: (NodeId, u64),
+        increments: &mut Increments,
+    ) {
+        if self.home != home {
+            *self = Self {
                 home,
-                ..SharedTargets::default()
+                ..Self::default()
             };
         }
-        shared.sent = helper.learned_targets().version();
-        if shared.sent != shared.confirmed {
+        self.sent = helper.learned_targets().version();
+        if self.sent != self.confirmed {
             increments.learned = helper.learned_targets().export();
         }
-        increments.learned_version = shared.received;
-        increments
+        increments.learned_version = self.received;
     }
 
     /// Takes the targets from the answer of a home that has accepted increments.
-    pub(super) fn take_targets(&mut self, answer: &HomeAnswer) {
-        let shared = &mut self.entry.as_helper.targets;
-        (shared.confirmed, shared.received) = (shared.sent, answer.learned_version);
-        if let Some(helper) = self.helper() {
-            helper.learned_targets().import(&answer.learned);
-        }
+    pub(super) fn take(&mut self, helper: &Instance, answer: &HomeAnswer) {
+        (self.confirmed, self.received) = (self.sent, answer.learned_version);
+        helper.learned_targets().import(&answer.learned);
     }
 }
 

@@ -4,6 +4,7 @@
 //! A seed selects what the operator does and what fails. `SPANMILL_SIMULATION_SEEDS=FIRST..END` selects the seeds.
 
 mod cluster;
+mod faults;
 mod network;
 mod node;
 mod receiver;
@@ -25,12 +26,20 @@ enum Bug {
     SendsBeforeTheCopy,
     /// A generator that is cut off takes itself for the whole cluster.
     IgnoresTheQuorum,
+    /// A new home continues the newest copy that it finds, although a later one was written.
+    IgnoresMarks,
+    /// A replaced home does not hear what its successor has continued.
+    ForgetsTheAncestry,
+    /// Generators do not know their zones.
+    IgnoresZones,
+    /// A generator without a quorum keeps getting spans.
+    HidesItsLackOfAQuorum,
     /// A new home does not get the state.
     StartsWithoutTheState,
     /// The state lacks the time of the last sample.
     ForgetsTheLastSampleTime,
-    /// The state lacks the sequence numbers of increments.
-    ForgetsAppliedIncrements,
+    /// A helper takes a call without an answer for one that has not arrived.
+    RepeatsIncrementsInDoubt,
     /// The state lacks the hashes of pushes.
     ForgetsRecentPushes,
     /// A tenant moves while its samples wait for the receiver.
@@ -57,13 +66,16 @@ impl Bug {
         match self {
             Self::KeepsItsChoiceOfHome => Some(Scenario::Imbalance),
             Self::OldGeneratorBecomesHome => Some(Scenario::Upgrade),
+            Self::IgnoresMarks => Some(Scenario::Chaos),
+            Self::IgnoresZones => Some(Scenario::ZoneFailure),
+            Self::HidesItsLackOfAQuorum => Some(Scenario::BrokenMinority),
             _ => None,
         }
     }
 }
 
 /// Returns an active generator.
-pub(super) fn member(number: usize) -> Member {
+fn member(number: usize) -> Member {
     Member {
         id: format!("node-{number}").into(),
         incarnation: 1,
@@ -91,6 +103,12 @@ fn seeds() -> Range<u64> {
 fn every_tenant_has_one_writer_whatever_happens() {
     let failed = seeds().filter_map(|seed| {
         let outcome = run(seed, None);
+        if outcome.missing_zeros > 0 {
+            println!(
+                "in seed {seed}, {} counters restart without a zero sample",
+                outcome.missing_zeros
+            );
+        }
         let first = outcome.violations.first()?;
         println!("seed {seed}: {first}\n  {}", outcome.log.join("\n  "));
         Some(seed)
@@ -110,13 +128,17 @@ fn planted_bugs_are_found() {
     for (bug, symptom) in [
         (Bug::SendsBeforeTheCopy, "falls"),
         (Bug::IgnoresTheQuorum, "falls"),
-        (Bug::StartsWithoutTheState, "falls"),
+        (Bug::StartsWithoutTheState, "reset"),
         (Bug::ForgetsTheLastSampleTime, "out of order"),
-        (Bug::ForgetsAppliedIncrements, "twice"),
+        (Bug::RepeatsIncrementsInDoubt, "twice"),
+        (Bug::IgnoresMarks, "falls"),
+        (Bug::ForgetsTheAncestry, "lost"),
+        (Bug::IgnoresZones, "reset"),
+        (Bug::HidesItsLackOfAQuorum, "while the faults last"),
         (Bug::ForgetsRecentPushes, "twice"),
         (Bug::MovesBeforeDelivery, "out of order"),
         (Bug::ConfirmsRejectedIncrements, "lost"),
-        (Bug::DoesNotWaitAfterARestart, "falls"),
+        (Bug::DoesNotWaitAfterARestart, "reset"),
         (Bug::HelperAppliesTheLimit, "in the overflow series"),
         (Bug::KeepsItsChoiceOfHome, "stays on the busy generator"),
         (Bug::AnswersScrapesItself, "scraped"),

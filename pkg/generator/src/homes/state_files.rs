@@ -1,6 +1,6 @@
 //! Saves what no other generator has taken at a planned stop, and restores it. See docs/formats.md.
 //!
-//! A restored state is only a copy. It continues if the takeover finds no newer one.
+//! A restored state is only a copy. It continues if the takeover shows that it is the newest.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -16,9 +16,9 @@ use registry::{RestoreError, Snapshot};
 use telemetry::error_chain;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Homes;
-use super::cluster_view::Awaited;
-use super::tenant_home::Step;
+use super::awaited::Awaited;
+use super::earlier_buckets::for_any_version;
+use super::{Homes, wire};
 use crate::state_dir::{CONCURRENT_SAVES, LoadError, SaveError, StateDir, StateFile, TenantDir};
 
 /// The first bytes of the file `home`. Its version, a checksum and a [`SavedHome`] follow.
@@ -32,12 +32,13 @@ impl Homes {
     /// Saves the states and increments that no other generator has, and the spans that wait for their
     /// counterpart. Call this after [`stop`](Self::stop), when ticks have ended.
     pub fn save(&self, now: Instant) {
+        self.save_votes();
         let Some(state_dir) = &self.tenants.state_dir else {
             return;
         };
         let saved = AtomicU64::new(0);
         run_in_parallel(CONCURRENT_SAVES, self.entries(), |(tenant, _)| {
-            match self.with_tenant(&tenant, now, |step| step.save(&state_dir.of(&tenant))) {
+            match self.save_tenant(&tenant, &state_dir.of(&tenant), now) {
                 Ok(is_saved) => _ = saved.fetch_add(is_saved.into(), Ordering::Relaxed),
                 Err(error) => error.log(&tenant),
             }
@@ -56,16 +57,35 @@ impl Homes {
 
     /// Counts and logs what is lost because this generator stops for good. Call it instead of [`save`](Self::save).
     pub fn discard(&self, now: Instant) {
+        self.state.voter.remove_files();
         for (tenant, _) in self.entries() {
-            self.with_tenant(&tenant, now, |step| {
-                step.take_increments();
-                let unconfirmed = step.entry.as_helper.unconfirmed.iter();
-                if let spans @ 1.. = unconfirmed.map(|it| it.spans).sum::<u64>() {
-                    self.state.metrics.spans_lost.inc_by(spans);
-                    tracing::error!(%tenant, spans, "no home has taken the last counts of this generator; they are lost");
-                }
-                step.instance.iter().for_each(|it| it.waiting_spans().log_unsaved());
-            });
+            let saved = self.with_tenant(&tenant, now, |step| step.take_saved());
+            let ended = saved.tenures.iter().map(homes::Tenure::unwritten_spans);
+            let unconfirmed = saved.counts.iter().map(|counts| counts.increments.spans);
+            if let spans @ 1.. = ended.chain(unconfirmed).sum::<u64>() {
+                self.state.metrics.spans_lost.inc_by(spans);
+                tracing::error!(%tenant, spans, "no home has confirmed the last counts of this generator; they may be lost");
+            }
+            if let Some(instance) = self.tenants.get(&tenant) {
+                instance.waiting_spans().log_unsaved();
+            }
+        }
+    }
+
+    fn save_votes(&self) {
+        *self.state.is_saved.write() = true;
+        let entries = self.entries().into_iter();
+        let votes = entries
+            .map(|(tenant, entry)| (tenant.to_string(), entry.lock().machine.vote_mut().clone()));
+        self.state.voter.save_votes(votes.collect());
+    }
+
+    /// Continues with the votes of the previous process.
+    pub(crate) fn restore_votes(&self) {
+        for (tenant, vote) in self.state.voter.take_saved_votes() {
+            if let Ok(tenant) = TenantId::parse(&tenant) {
+                self.with_entry(&tenant, |entry| *entry.machine.vote_mut() = vote);
+            }
         }
     }
 
@@ -124,36 +144,34 @@ impl Homes {
                 .clock
                 .recheck_if_far_from(snapshot.header().saved_ms);
         }
-        self.with_tenant(&tenant, self.state.started, |step| {
-            step.entry.as_helper.unconfirmed = saved.increments.into();
-            if let Some(state) = saved.state {
-                step.store_copy(state, None, 0);
-            }
+        self.with_entry(&tenant, |entry| {
+            entry.machine.restore(wire::read_saved(saved))
         });
         Ok(Some(tenant))
     }
-}
 
-impl Step<'_> {
-    /// Saves the tenant. Returns whether there was anything to save.
-    fn save(&mut self, directory: &TenantDir) -> Result<bool, SaveError> {
-        if self.entry.as_home.has_ended {
-            self.instance
-                .iter()
-                .for_each(|it| it.waiting_spans().log_unsaved());
+    /// Saves a tenant. Returns whether there was anything to save.
+    fn save_tenant(
+        &self,
+        tenant: &TenantId,
+        directory: &TenantDir,
+        now: Instant,
+    ) -> Result<bool, SaveError> {
+        let (view, config) = (self.state.voter.view(), self.tenants.config_of(tenant));
+        let next_id = || (view.own.incarnation, self.state.next_sequence());
+        let saved = self.with_tenant(tenant, now, |step| step.take_saved());
+        let mut saved = wire::saved(tenant, &view.id, saved, next_id);
+        saved.increments = saved
+            .increments
+            .into_iter()
+            .map(|counts| for_any_version(&config, counts))
+            .collect();
+        let instance = self.tenants.get(tenant);
+        let waiting = instance.as_ref().map(|instance| instance.waiting_spans());
+        if self.with_entry(tenant, |entry| entry.series.has_ended) {
+            waiting.iter().for_each(|waiting| waiting.log_unsaved());
             return Ok(false);
         }
-        self.step_down();
-        self.take_increments();
-        // The copy of another home would be outdated at the next start.
-        let own = self.entry.copy.take().filter(|copy| copy.source.is_none());
-        let increments = std::mem::take(&mut self.entry.as_helper.unconfirmed).into_iter();
-        let saved = SavedHome {
-            tenant: self.tenant.to_string(),
-            state: own.map(|copy| copy.state),
-            increments: increments.map(|it| self.for_any_version(it)).collect(),
-        };
-        let waiting = self.instance.as_ref().map(|it| it.waiting_spans());
         let waiting = waiting.filter(|it| !it.is_empty());
         if saved.state.is_none() && saved.increments.is_empty() && waiting.is_none() {
             return Ok(false);
@@ -231,6 +249,7 @@ mod tests {
                 registry: "counts".into(),
                 ..Increments::default()
             }],
+            tenures: Vec::new(),
         }
     }
 

@@ -37,6 +37,8 @@ pub(crate) enum CollectionKind {
     Regular,
     /// A periodic collection whose samples are returned, and not appended to the spool.
     Held,
+    /// The last collection of a home without a successor. Every series ends, and the samples are returned.
+    HeldEnd,
     /// The last collection before the process ends. Every series ends if the tenant's settings say so.
     Last,
     /// The last collection before the tenant is deleted. Every series ends.
@@ -180,7 +182,7 @@ impl Collector {
     /// Returns whether a collection may run. None may after the last one: a periodic collection that
     /// has waited for it must not write values after the staleness markers.
     pub(super) fn admits(&self, kind: CollectionKind) -> bool {
-        let is_last = matches!(kind, CollectionKind::Last | CollectionKind::Deletion);
+        let is_last = !matches!(kind, CollectionKind::Regular | CollectionKind::Held);
         !self.is_stopped.fetch_or(is_last, Ordering::Relaxed)
     }
 
@@ -196,7 +198,7 @@ impl Collector {
         let ends = match kind {
             CollectionKind::Regular | CollectionKind::Held => false,
             CollectionKind::Last => source.config.registry.stale_on_shutdown,
-            CollectionKind::Deletion => true,
+            CollectionKind::HeldEnd | CollectionKind::Deletion => true,
         };
         let (labels, mut held) = (&source.external_labels, Vec::new());
         let former = self.labels.lock().replace(labels.clone());
@@ -269,7 +271,8 @@ impl Collector {
     ) -> Output<'a> {
         let config = &source.config;
         let trace_id_label = &config.registry.trace_id_label_name;
-        let target = match (kind == CollectionKind::Held, &self.writer) {
+        let is_held = matches!(kind, CollectionKind::Held | CollectionKind::HeldEnd);
+        let target = match (is_held, &self.writer) {
             _ if config.registry.disable_collection => Target::Nowhere,
             (true, _) if !config.remote_write.is_empty() => {
                 let samples = HeldSamples::new(labels, trace_id_label, pushed_ms);

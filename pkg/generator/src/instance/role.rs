@@ -110,14 +110,14 @@ impl Role<'_> {
         Ok((registry, header))
     }
 
-    /// Makes a helper the home. It continues a state if there is one, and adds its own increments.
-    pub(crate) fn become_home(self, state: Option<(Restored, &TenantState)>) {
+    /// Makes a helper the home. It continues a state if there is one, and adds its own increments. All its
+    /// samples follow `after_ms`.
+    pub(crate) fn become_home(self, state: Option<(Restored, &TenantState)>, after_ms: i64) {
         let (instance, collector) = (self.0, &self.0.collector);
         let (_serial, _updating) = (instance.serial.lock(), instance.updating.write());
         let (increments, limits) = (instance.registry(), limits(&instance.config()));
         let now_ms = instance.clock.corrected_millis();
-        // The previous home may have sent samples that no copy knows about.
-        collector.start_series_after(now_ms - 1);
+        collector.start_series_after(after_ms.max(now_ms - 1));
         instance.role.home_since_ms.store(now_ms, Ordering::Relaxed);
         match state {
             Some(((registry, header), state)) => {

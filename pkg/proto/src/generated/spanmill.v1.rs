@@ -56,7 +56,13 @@ pub struct HomeRequests {
 pub struct HomeRequest {
     #[prost(string, tag = "1")]
     pub tenant: ::prost::alloc::string::String,
-    #[prost(oneof = "home_request::Kind", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(uint64, tag = "10")]
+    pub epoch: u64,
+    #[prost(bool, tag = "11")]
+    pub lacks_processors: bool,
+    #[prost(uint64, tag = "12")]
+    pub term: u64,
+    #[prost(oneof = "home_request::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
     pub kind: ::core::option::Option<home_request::Kind>,
 }
 /// Nested message and enum types in `HomeRequest`.
@@ -75,6 +81,10 @@ pub mod home_request {
         Increments(super::Increments),
         #[prost(bool, tag = "7")]
         Invite(bool),
+        #[prost(message, tag = "8")]
+        Mark(super::TenantState),
+        #[prost(message, tag = "9")]
+        Relay(super::Increments),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -94,12 +104,18 @@ pub struct HomeAnswer {
     pub home: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "5")]
     pub published: ::core::option::Option<StateVersion>,
-    #[prost(bool, tag = "6")]
-    pub converts_buckets: bool,
     #[prost(uint64, tag = "7")]
     pub learned_version: u64,
     #[prost(bytes = "bytes", tag = "8")]
     pub learned: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "9")]
+    pub memory: u64,
+    #[prost(message, repeated, tag = "10")]
+    pub ancestry: ::prost::alloc::vec::Vec<StateVersion>,
+    #[prost(message, optional, tag = "11")]
+    pub mark: ::core::option::Option<TenantState>,
+    #[prost(int64, tag = "12")]
+    pub horizon_ms: i64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateVersion {
@@ -122,6 +138,14 @@ pub struct TenantState {
     pub labels: ::core::option::Option<ExternalLabels>,
     #[prost(bytes = "bytes", tag = "6")]
     pub learned: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "7")]
+    pub epoch: u64,
+    #[prost(int64, tag = "8")]
+    pub last_sample_ms: i64,
+    #[prost(message, repeated, tag = "9")]
+    pub ancestry: ::prost::alloc::vec::Vec<StateVersion>,
+    #[prost(uint64, tag = "10")]
+    pub spans: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExternalLabels {
@@ -159,6 +183,14 @@ pub struct Increments {
     pub learned_version: u64,
     #[prost(bytes = "bytes", tag = "8")]
     pub learned: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "9")]
+    pub for_memory: u64,
+    #[prost(string, tag = "10")]
+    pub sent_to: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "11")]
+    pub epoch: u64,
+    #[prost(bool, tag = "12")]
+    pub is_unsent: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SavedHome {
@@ -168,6 +200,17 @@ pub struct SavedHome {
     pub state: ::core::option::Option<TenantState>,
     #[prost(message, repeated, tag = "3")]
     pub increments: ::prost::alloc::vec::Vec<Increments>,
+    #[prost(message, repeated, tag = "4")]
+    pub tenures: ::prost::alloc::vec::Vec<SavedTenure>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SavedTenure {
+    #[prost(message, repeated, tag = "1")]
+    pub states: ::prost::alloc::vec::Vec<TenantState>,
+    #[prost(uint64, tag = "2")]
+    pub shared: u64,
+    #[prost(uint64, tag = "3")]
+    pub written_spans: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

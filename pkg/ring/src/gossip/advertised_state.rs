@@ -184,7 +184,7 @@ mod tests {
             },
             load: 0.25,
             cluster_seed: "0badcafe".to_owned(),
-            protocols: Some(ProtocolVersions::OURS),
+            protocols: ProtocolVersions::new(1, 1),
             cluster_id: None,
             settings_digest: None,
             report: Arc::default(),

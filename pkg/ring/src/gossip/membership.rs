@@ -58,6 +58,8 @@ pub(crate) struct Membership {
     pub(crate) duplicate: Option<Duplicate>,
     /// Sorted by id, one for each.
     pub(crate) stopped: Vec<StoppedGenerator>,
+    /// The last incarnation of each node that an operator asked to forget.
+    pub(crate) forgotten: BTreeMap<String, u64>,
 }
 
 /// Another node with the id of this one.
@@ -169,6 +171,7 @@ impl Membership {
             members: members.collect(),
             duplicate,
             stopped: stopped.collect(),
+            forgotten: forgotten.clone(),
         }
     }
 }

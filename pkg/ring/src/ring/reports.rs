@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Ring, Shared};
 use crate::gossip::MemberStatus;
+use crate::member::Member;
 use crate::node_report::NodeReport;
 
 /// The report of this node, and those of all live nodes.
@@ -36,8 +37,19 @@ impl Ring {
 }
 
 impl Shared {
+    /// Applies the reports to the placement and to the states of members. Returns the members.
+    pub(super) fn apply_reports(&self, members: &mut [MemberStatus]) -> Vec<Member> {
+        self.update_assignments(members);
+        let mut list: Vec<_> = members.iter().map(|status| status.member.clone()).collect();
+        NodeReport::suspend_minority(&self.reports.lock().parsed, &mut list);
+        for (status, member) in members.iter_mut().zip(&list) {
+            status.member.clone_from(member);
+        }
+        list
+    }
+
     /// Updates the assignments of the placement if a report has changed.
-    pub(super) fn update_assignments(&self, members: &[MemberStatus]) {
+    fn update_assignments(&self, members: &[MemberStatus]) {
         let alive = members.iter().filter(|status| status.member.is_alive);
         let texts: Vec<_> = alive
             .map(|status| (status.member.id.clone(), status.report.clone()))

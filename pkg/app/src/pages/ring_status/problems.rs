@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use generator::has_quorum;
 use model::{Clock, ClockState};
-use ring::{Member, MemberStatus, Ring};
+use ring::{MemberStatus, NodeReport, Ring};
 
 /// The maximum number of rejected senders that are listed.
 const MAX_REJECTED: usize = 10;
@@ -43,23 +42,41 @@ pub(super) fn describe(ring: &Ring, members: &[MemberStatus]) -> Vec<String> {
     if let Some(isolation) = ring.isolation() {
         problems.push(format!("{own} has not joined the cluster: {isolation}"));
     }
-    let placement = ring.view().placement();
-    let is_generator = |it: &Member| it.id == *own && it.role.generates();
-    if placement.members().iter().any(is_generator) && !has_quorum(placement.members()) {
-        problems.push(format!(
-            "{own} reaches fewer than half of the nodes, so it writes no samples"
-        ));
-    }
     for (address, reason) in ring.rejected_peers().into_iter().take(MAX_REJECTED) {
         problems.push(format!("gossip of {} is rejected: {reason}", name(address)));
     }
     for (node, report) in ring.reports().iter() {
-        let unreachable = report.unreachable.iter();
-        problems.extend(unreachable.map(|generator| format!("{node} cannot reach {generator}")));
+        problems.extend(reported(node, report));
     }
     for status in members {
         let problem = differing_settings(status, members);
         problems.extend(problem.filter(|problem| !problems.contains(problem)));
+    }
+    problems
+}
+
+/// Returns a sentence for each problem of this node with its calls to generators.
+pub(crate) fn own_problems(ring: &Ring) -> Vec<String> {
+    let reports = ring.reports();
+    let own = reports
+        .iter()
+        .filter(|(node, _)| *node == ring.identity().id);
+    own.flat_map(|(node, report)| reported(node, report))
+        .collect()
+}
+
+fn reported(node: &str, report: &NodeReport) -> Vec<String> {
+    let mut problems = Vec::new();
+    if report.has_quorum == Some(false) {
+        problems.push(format!(
+            "{node} reaches no majority of the generators, so it writes no samples"
+        ));
+    }
+    for (generator, reason) in &report.unanswered {
+        problems.push(format!("{node} gets no answer from {generator}: {reason}"));
+    }
+    for generator in &report.unreachable {
+        problems.push(format!("{node} cannot reach {generator}"));
     }
     problems
 }

@@ -1,6 +1,6 @@
 //! A simulated cluster: its time, its nodes, their gossip, and the spans of two tenants.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use ring::{MemberState, Shard, ShardSettings};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Bug;
-use super::network::InFlight;
+use super::network::{InFlight, Traffic};
 use super::node::{COLLECTION_INTERVAL_MS, Node};
 use super::receiver::{Receiver, Spool};
 use super::scraper::Scraper;
@@ -24,6 +24,11 @@ const STEP_MS: u64 = 25;
 /// The interval of gossip, ticks and pushes. Each tenant sends one span in it.
 pub(super) const TICK_MS: u64 = 100;
 
+/// The numbers of the nodes.
+pub(super) const GENERATORS: Range<usize> = 1..6;
+pub(super) const DISTRIBUTORS: [usize; 3] = [0, 6, 7];
+pub(super) const NODES: usize = 8;
+
 /// The settings of one run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Options {
@@ -31,6 +36,15 @@ pub(super) struct Options {
     /// The limit on the series of a tenant, without overflow series; 0 for none.
     pub(super) series_limit: u64,
     pub(super) has_scraper: bool,
+    pub(super) zones: usize,
+    /// The `home_generator` of both tenants, or empty.
+    pub(super) pin: &'static str,
+}
+
+impl Options {
+    pub(super) fn zone(self, number: usize) -> usize {
+        number % self.zones
+    }
 }
 
 #[derive(Debug)]
@@ -42,6 +56,10 @@ pub(super) struct Cluster {
     pub(super) now_ms: u64,
     pub(super) nodes: Vec<Node>,
     pub(super) calls: Vec<InFlight>,
+    /// The traffic that is dropped, with the nodes from and to which it goes.
+    pub(super) cuts: BTreeSet<(Traffic, usize, usize)>,
+    /// The distributors that clients use.
+    pub(super) entries: Vec<usize>,
     pub(super) loss_percent: u64,
     pub(super) receiver: Receiver,
     pub(super) is_receiver_down: bool,
@@ -63,13 +81,12 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn new(seed: u64, options: Options, directory: &Path) -> Self {
-        let nodes = (0..5).map(|number: usize| Node {
+        let nodes = (0..NODES).map(|number: usize| Node {
             number,
             skew_ms: xxh3_64_with_seed(&[number as u8], seed) % 2_500,
             directory: directory.join(number.to_string()),
             process: None,
             is_frozen: false,
-            is_cut_off: false,
             is_old: false,
             other_load: 0.0,
             spool: Spool::new(options.bug == Some(Bug::MovesBeforeDelivery)),
@@ -83,6 +100,8 @@ impl Cluster {
             now_ms: 0,
             nodes: nodes.collect(),
             calls: Vec::new(),
+            cuts: BTreeSet::new(),
+            entries: vec![0],
             loss_percent: 0,
             receiver: Receiver::default(),
             is_receiver_down: false,
@@ -111,7 +130,7 @@ impl Cluster {
 
     /// Returns the generators with a process.
     pub(super) fn started(&self) -> Vec<usize> {
-        (1..self.nodes.len())
+        GENERATORS
             .filter(|number| self.nodes[*number].process.is_some())
             .collect()
     }
@@ -192,22 +211,31 @@ impl Cluster {
 
     /// Lets each node hear each other one with a chance in percent.
     fn gossip(&mut self, percent: u64) {
-        let pairs = (0..self.nodes.len()).flat_map(|from| (0..5).map(move |to| (from, to)));
+        let started: Vec<_> = (0..NODES)
+            .filter(|number| self.nodes[*number].process.is_some())
+            .collect();
+        let pairs = started
+            .iter()
+            .flat_map(|from| started.iter().map(move |to| (*from, *to)));
         for (from, to) in pairs.filter(|(from, to)| from != to) {
-            let Some(sender) = &self.nodes[from].process else {
+            if self.random(0..100) >= percent || self.nodes[to].is_frozen {
                 continue;
-            };
+            }
+            let sender = self.nodes[from].process.as_ref().unwrap();
             let (member, mut report) = (sender.member.clone(), sender.report.clone());
             if self.options.bug == Some(Bug::KeepsItsChoiceOfHome) {
                 report.tenants.iter_mut().for_each(|it| it.home = None);
             }
-            let is_alive = !self.nodes[from].is_frozen && !self.nodes[from].is_cut_off;
-            if self.random(0..100) < percent
-                && !(self.nodes[to].is_frozen || self.nodes[to].is_cut_off)
-                && let Some(process) = &mut self.nodes[to].process
-            {
-                process.hear(from, (member, report), self.now_ms, is_alive);
-            }
+            let tells = |from: usize, to| {
+                !self.nodes[from].is_frozen && self.passes(Traffic::Gossip, from, to)
+            };
+            // Other nodes pass it on.
+            let is_alive = tells(from, to)
+                || started
+                    .iter()
+                    .any(|via| tells(from, *via) && tells(*via, to));
+            let process = self.nodes[to].process.as_mut().unwrap();
+            process.hear(from, (member, report), self.now_ms, is_alive);
         }
     }
 
@@ -235,7 +263,8 @@ impl Cluster {
                 homes.collect(tenant, now);
             }
         }
-        homes.tick(observation, now);
+        let heartbeats = process.voter.tick(&observation, now);
+        homes.tick(process.placement.clone(), now);
         match (
             process.leaving_ms.map(|at| now_ms - at),
             process.closed_ms.map(|at| now_ms - at),
@@ -244,27 +273,41 @@ impl Cluster {
                 if leaving_ms > 15_000 || homes.tenants_to_hand_over(now) == 0 =>
             {
                 process.closed_ms = Some(now_ms);
+                homes.reject_pushes();
                 homes.stop(false, now);
             }
             (_, Some(closed_ms))
                 if node.spool.is_empty() && (closed_ms > 3_000 || homes.is_settled(now)) =>
             {
                 homes.save(now);
-                self.remove(number);
+                return self.remove(number);
             }
             _ => {}
         }
+        self.send_heartbeats(number, heartbeats);
     }
 
-    /// Returns the generators that accept the pushes of a tenant, in its order as the distributor sees it.
-    pub(super) fn order(&self, tenant: &TenantId) -> Vec<usize> {
-        let placement = self.nodes[0].process.as_ref().unwrap().placement.clone();
-        let homes = Shard::of(placement.clone(), tenant, ShardSettings::default()).homes();
+    /// Returns the generators that accept the pushes of a tenant, in its order as a distributor sees it.
+    pub(super) fn order(&self, distributor: usize, tenant: &TenantId) -> Vec<usize> {
+        let Some(process) = self.nodes[distributor].running() else {
+            return Vec::new();
+        };
+        let placement = process.placement.clone();
+        let homes = Shard::of(
+            placement.clone(),
+            tenant,
+            ShardSettings {
+                size: None,
+                home: self.options.pin,
+            },
+        )
+        .homes();
         let numbers = homes
             .into_iter()
             .map(|it| placement.member(it).unwrap().token_seed as usize);
         numbers
             .filter(|number| self.nodes[*number].accepting().is_some())
+            .filter(|number| self.passes(Traffic::Requests, distributor, *number))
             .collect()
     }
 
@@ -274,10 +317,8 @@ impl Cluster {
             return;
         }
         for (index, tenant) in self.tenants.clone().into_iter().enumerate() {
-            let mut order = self.order(&tenant);
-            // A generator that is cut off may have a distributor on its side.
-            let cut_off = self.nodes.iter().filter(|it| it.is_cut_off);
-            order.extend(cut_off.map(|it| it.number));
+            let distributor = self.pick(&self.entries.clone());
+            let order = self.order(distributor, &tenant);
             let Some(first) = order.first().copied() else {
                 continue;
             };

@@ -1,143 +1,212 @@
-//! A model of calls between generators: they take time, get lost, and carry planted bugs.
+//! A model of calls between nodes: they take time, get lost, and carry planted bugs.
+
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use homes::limits::CALL_TIMEOUT;
+use homes::{Failure, Heartbeat};
 use prost::Message as _;
 use proto::cluster::home_request::Kind;
-use proto::cluster::{HomeAnswers, HomeOutcome, HomeRequests, TenantState};
+use proto::cluster::{HomeAnswer, HomeAnswers, HomeOutcome, HomeRequests, TenantState};
 use registry::{Limits, Registry, Snapshot, SnapshotHeader};
+use ring::Member;
 
 use super::Bug;
 use super::cluster::Cluster;
-use crate::homes::Call;
+use crate::homes::{Call, Homes};
+
+/// The kinds of traffic that can fail separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Traffic {
+    Gossip,
+    Requests,
+    Answers,
+}
 
 /// A call on its way.
 #[derive(Debug)]
 pub(super) struct InFlight {
     /// The number and incarnation of the caller.
     from: (usize, u64),
-    call: Call,
-    /// When the request arrives, and when the caller gives up.
-    arrives_ms: u64,
-    timeout_ms: u64,
-    is_delivered: bool,
-    /// The result, with the time at which the caller has it.
-    result: Option<(u64, Option<Bytes>)>,
+    to: usize,
+    exchange: Exchange,
+    sent: Instant,
+    /// When the request arrives; `None` once it has, or is lost.
+    arrives_ms: Option<u64>,
+    /// When the caller has the result, or gives up.
+    ends_ms: u64,
+    is_refused: bool,
+}
+
+/// A request, and its answer once that is on its way.
+#[derive(Debug)]
+enum Exchange {
+    Tenants(Box<Call>, Option<Bytes>),
+    Heartbeat(Box<(Heartbeat, Option<Heartbeat>)>),
 }
 
 impl Cluster {
+    pub(super) fn passes(&self, traffic: Traffic, from: usize, to: usize) -> bool {
+        !self.cuts.contains(&(traffic, from, to))
+    }
+
+    pub(super) fn send_heartbeats(&mut self, from: usize, heartbeats: Vec<(Member, Heartbeat)>) {
+        for (to, heartbeat) in heartbeats {
+            self.send(
+                from,
+                &to,
+                CALL_TIMEOUT,
+                Exchange::Heartbeat(Box::new((heartbeat, None))),
+            );
+        }
+    }
+
+    fn send(&mut self, from: usize, to: &Member, timeout: Duration, exchange: Exchange) {
+        let arrives_ms = Some(self.now_ms + self.random(0..60));
+        self.calls.push(InFlight {
+            from: (from, self.nodes[from].running().unwrap().member.incarnation),
+            to: to.token_seed as usize,
+            sent: self.now(),
+            ends_ms: self.now_ms + timeout.as_millis() as u64,
+            is_refused: false,
+            exchange,
+            arrives_ms,
+        });
+    }
+
     /// Starts the new calls of all generators, and advances those in flight.
     pub(super) fn move_calls(&mut self) {
         for number in 0..self.nodes.len() {
-            let Some(process) = self.nodes[number].running() else {
-                continue;
-            };
-            let from = (number, process.member.incarnation);
-            let calls = process
-                .homes
-                .iter()
-                .flat_map(|homes| homes.take_calls(self.now()));
-            for call in calls.collect::<Vec<_>>() {
-                let arrives_ms = self.now_ms + self.random(0..60);
-                self.calls.push(InFlight {
-                    from,
-                    arrives_ms,
-                    timeout_ms: self.now_ms + call.timeout.as_millis() as u64,
-                    call,
-                    is_delivered: false,
-                    result: None,
-                });
+            let homes = self.nodes[number]
+                .running()
+                .and_then(|process| process.homes.as_ref());
+            for call in homes
+                .map(|homes| homes.take_calls(self.now()))
+                .unwrap_or_default()
+            {
+                self.send(
+                    number,
+                    &call.to.clone(),
+                    call.timeout,
+                    Exchange::Tenants(Box::new(call), None),
+                );
             }
         }
         for mut call in std::mem::take(&mut self.calls) {
-            if !call.is_delivered && call.arrives_ms <= self.now_ms {
+            // The request waits in the socket of a frozen process.
+            if !self.nodes[call.to].is_frozen
+                && call.arrives_ms.take_if(|at| *at <= self.now_ms).is_some()
+            {
                 self.deliver(&mut call);
             }
-            let caller = &self.nodes[call.from.0];
-            let Some(process) = caller
-                .process
-                .as_ref()
-                .filter(|it| it.member.incarnation == call.from.1)
-            else {
-                continue;
-            };
-            let result = call
-                .result
-                .clone()
-                .filter(|(at_ms, _)| *at_ms <= self.now_ms);
-            if caller.is_frozen || result.is_none() && self.now_ms < call.timeout_ms {
+            if self.nodes[call.from.0].is_frozen || self.now_ms < call.ends_ms {
                 self.calls.push(call);
             } else {
-                let response = result.and_then(|(_, response)| response);
-                process
+                self.finish(call);
+            }
+        }
+    }
+
+    fn finish(
+        &mut self,
+        InFlight {
+            from,
+            to,
+            exchange,
+            sent,
+            is_refused,
+            ..
+        }: InFlight,
+    ) {
+        let caller = self.nodes[from.0].running();
+        let Some(caller) = caller.filter(|process| process.member.incarnation == from.1) else {
+            return;
+        };
+        let mut failure = Failure {
+            reason: String::new(),
+            is_refused,
+        };
+        match exchange {
+            Exchange::Tenants(call, answer) => {
+                failure.is_refused |= self.options.bug == Some(Bug::RepeatsIncrementsInDoubt);
+                caller
                     .homes
                     .as_ref()
                     .unwrap()
-                    .finish(call.call, response, self.now());
+                    .finish(*call, answer.ok_or(failure), self.now());
+            }
+            Exchange::Heartbeat(both) => {
+                let due = caller.voter.answered(
+                    &format!("node-{to}"),
+                    sent,
+                    both.1.ok_or(failure),
+                    self.now(),
+                );
+                self.send_heartbeats(from.0, due);
             }
         }
     }
 
     fn deliver(&mut self, call: &mut InFlight) {
-        let to: usize = call
-            .call
-            .to
-            .id
-            .strip_prefix("node-")
-            .unwrap()
-            .parse()
-            .unwrap();
-        // The request waits in the socket of a frozen process.
-        call.is_delivered = !self.nodes[to].is_frozen;
-        let is_cut = self.nodes[to].is_cut_off || self.nodes[call.from.0].is_cut_off;
-        if !call.is_delivered || is_cut {
+        if !self.passes(Traffic::Requests, call.from.0, call.to) {
             return;
         }
-        if self.random(0..100) < self.loss_percent / 2 {
-            return self.lose(call);
-        }
-        let listening = self.nodes[to]
-            .process
-            .as_ref()
-            .filter(|it| it.closed_ms.is_none() && it.homes.is_some());
-        let response = listening.map(|process| {
-            let mut message = HomeRequests::decode(call.call.message.clone()).unwrap();
-            let faked: Vec<_> = message
-                .requests
-                .iter_mut()
-                .map(|it| self.spoil_request(&mut it.kind))
-                .collect();
-            let response = process
-                .homes
-                .as_ref()
-                .unwrap()
-                .answer(message.encode_to_vec().into(), self.now());
-            let mut response = HomeAnswers::decode(response.unwrap()).unwrap();
-            for (answer, is_faked) in response.answers.iter_mut().zip(faked) {
-                if is_faked {
-                    answer.set_outcome(HomeOutcome::Accepted);
-                }
-                answer
-                    .state
-                    .take_if(|_| self.options.bug == Some(Bug::StartsWithoutTheState));
-                answer
-                    .state
-                    .iter_mut()
-                    .for_each(|state| self.spoil_state(state));
-            }
-            Bytes::from(response.encode_to_vec())
-        });
-        if self.random(0..100) >= self.loss_percent {
-            call.result = Some((self.now_ms + self.random(0..60), response));
+        // A lost heartbeat would look like a failure, which the planned changes with lost calls do not have.
+        let loss_percent = if let Exchange::Tenants(..) = call.exchange {
+            self.loss_percent
         } else {
-            self.lose(call);
+            0
+        };
+        let arrives = self.random(0..100) >= loss_percent / 2;
+        let is_open = self.passes(Traffic::Answers, call.to, call.from.0);
+        let returns = is_open && arrives && self.random(0..100) >= loss_percent;
+        // Mostly the connection of a lost call is reset, otherwise it times out.
+        if returns || is_open && self.random(0..10) > 0 {
+            call.ends_ms = self.now_ms + self.random(0..60);
+        }
+        let node = &self.nodes[call.to];
+        match (node.running().filter(|_| !node.is_old), &mut call.exchange) {
+            _ if !arrives => {}
+            (None, _) => call.is_refused = returns,
+            (Some(process), Exchange::Heartbeat(both)) => {
+                both.1 = Some(process.voter.answer(both.0.clone(), self.now())).filter(|_| returns);
+            }
+            (Some(process), Exchange::Tenants(call, answer)) => {
+                *answer =
+                    Some(self.answer(process.homes.as_ref().unwrap(), call)).filter(|_| returns);
+            }
         }
     }
 
-    /// Lets a call fail. Mostly its connection is reset, otherwise it times out.
-    fn lose(&mut self, call: &mut InFlight) {
-        if self.random(0..10) > 0 {
-            call.result = Some((self.now_ms + self.random(0..60), None));
+    fn answer(&self, homes: &Homes, call: &Call) -> Bytes {
+        let mut message = HomeRequests::decode(call.message.clone()).unwrap();
+        let requests = message.requests.iter_mut();
+        let faked: Vec<_> = requests
+            .map(|request| self.spoil_request(&mut request.kind))
+            .collect();
+        let response = homes.answer(message.encode_to_vec().into(), self.now());
+        let mut response = HomeAnswers::decode(response.unwrap()).unwrap();
+        for (answer, is_faked) in response.answers.iter_mut().zip(faked) {
+            if is_faked {
+                answer.set_outcome(HomeOutcome::Accepted);
+                answer.memory = homes.state.voter.view().own.memory;
+            }
+            self.spoil_answer(answer);
         }
+        response.encode_to_vec().into()
+    }
+
+    fn spoil_answer(&self, answer: &mut HomeAnswer) {
+        match self.options.bug {
+            Some(Bug::StartsWithoutTheState) => answer.state = None,
+            Some(Bug::ForgetsTheLastSampleTime | Bug::IgnoresMarks) => answer.mark = None,
+            Some(Bug::ForgetsTheAncestry) if !answer.ancestry.is_empty() => answer.memory = 0,
+            _ => {}
+        }
+        answer
+            .state
+            .iter_mut()
+            .for_each(|state| self.spoil_state(state));
     }
 
     /// Plants the bug in a request. Returns whether it counts as accepted, whatever the answer is.
@@ -156,7 +225,7 @@ impl Cluster {
 
     fn spoil_state(&self, state: &mut TenantState) {
         match self.options.bug {
-            Some(Bug::ForgetsAppliedIncrements) => state.applied.clear(),
+            Some(Bug::IgnoresMarks) => state.epoch = 0,
             Some(Bug::ForgetsRecentPushes) => state.pushes.clear(),
             Some(Bug::ForgetsTheLastSampleTime) => {
                 let snapshot = Snapshot::open(&state.registry[..]).unwrap();
@@ -167,7 +236,7 @@ impl Cluster {
                 let (registry, _) = Registry::restore(Limits::default(), 1, snapshot, 0).unwrap();
                 let mut bytes = Vec::new();
                 registry.save(&header, &mut bytes).unwrap();
-                state.registry = bytes.into();
+                (state.registry, state.last_sample_ms) = (bytes.into(), 0);
             }
             _ => {}
         }

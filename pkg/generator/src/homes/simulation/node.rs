@@ -10,21 +10,21 @@ use model::{Clock, ClusterSeed, TenantId};
 use overrides::{Overrides, Processor, Processors, TenantConfig};
 use ring::{Balancer, MeasuredTenant, Member, MemberState, NodeReport, Placement, Role};
 
-use super::cluster::Options;
+use super::cluster::{GENERATORS, Options};
 use super::receiver::Spool;
 use super::{Bug, member};
-use crate::homes::{ClusterIdentity, HomeMetrics, Homes, Observation};
+use crate::homes::{HomeMetrics, Homes, Observation, Voter};
 use crate::{ActivityMemory, Dependencies, GeneratorMetrics};
 
 /// The wall clock at the start, in milliseconds since the Unix epoch.
 const BEGIN_MS: u64 = 1_700_000_000_000;
 pub(super) const COLLECTION_INTERVAL_MS: u64 = 2_000;
-/// The time without a heartbeat after which a node is dead, and silent.
+/// The time without a heartbeat after which a node is dead, and dropped from the ring.
 pub(super) const DEAD_MS: u64 = 1_600;
-const SILENT_MS: u64 = 800;
+const DROPPED_MS: u64 = 600_000;
 
-/// The ids of members, and whether they have tokens.
-type MemberIds = Vec<(Arc<str>, bool)>;
+/// The ids and zones of members, and whether they have tokens.
+type MemberIds = Vec<(Arc<str>, Arc<str>, bool)>;
 
 thread_local! {
     /// Placements by their members. Computing one takes longer than a whole run.
@@ -39,7 +39,6 @@ pub(super) struct Node {
     pub(super) directory: PathBuf,
     pub(super) process: Option<Process>,
     pub(super) is_frozen: bool,
-    pub(super) is_cut_off: bool,
     /// Whether it starts with a version without homes. The series of such a generator are not simulated.
     pub(super) is_old: bool,
     /// The share of its CPUs that tenants use which cannot move.
@@ -51,8 +50,9 @@ pub(super) struct Node {
 
 #[derive(Debug)]
 pub(super) struct Process {
-    /// `None` for the distributor and for old generators.
+    /// `None` for distributors and for old generators.
     pub(super) homes: Option<Homes>,
+    pub(super) voter: Voter,
     pub(super) clock: Clock,
     pub(super) member: Member,
     /// Since when it is leaving, and since when it accepts no calls.
@@ -74,25 +74,40 @@ pub(super) struct Heard {
 }
 
 impl Node {
-    /// Starts a process. Node 0 is the distributor.
+    /// Starts a process.
     pub(super) fn start(&mut self, now_ms: u64, now: Instant, options: Options) {
         let clock = Clock::manual(self.wall_ms(now_ms) * 1_000_000);
         let member = Member {
             incarnation: self.wall_ms(now_ms),
-            role: if self.number == 0 {
-                Role::Distributor
-            } else {
+            role: if GENERATORS.contains(&self.number) {
                 Role::Generator
+            } else {
+                Role::Distributor
             },
+            zone: options.zone(self.number).to_string().into(),
             can_be_home: !self.is_old,
             ..member(self.number)
         };
         if options.bug == Some(Bug::DoesNotWaitAfterARestart) {
-            let _ = std::fs::remove_file(self.directory.join("generators"));
+            let _ = std::fs::remove_file(self.directory.join("state/generators"));
         }
+        let own = homes::Identity {
+            id: member.id.to_string(),
+            incarnation: member.incarnation,
+            memory: member.incarnation,
+            zone: if options.bug == Some(Bug::IgnoresZones) {
+                String::new()
+            } else {
+                member.zone.to_string()
+            },
+            is_generator: member.role.generates() && !self.is_old,
+        };
+        let voter = Voter::open(own.clone(), &self.directory, clock.clone(), now);
         self.process = Some(Process {
-            homes: (self.number > 0 && !self.is_old)
-                .then(|| self.homes(&member, &clock, now, options.series_limit)),
+            homes: own
+                .is_generator
+                .then(|| self.homes(&member, &clock, voter.clone(), options)),
+            voter,
             balancer: Balancer::new(Arc::clone(&member.id), now),
             report: NodeReport::default(),
             clock,
@@ -104,7 +119,7 @@ impl Node {
         });
     }
 
-    fn homes(&self, member: &Member, clock: &Clock, now: Instant, series_limit: u64) -> Homes {
+    fn homes(&self, member: &Member, clock: &Clock, voter: Voter, options: Options) -> Homes {
         let endpoint = serde_json::json!({"url": "http://receiver.invalid"});
         let mut config = TenantConfig {
             processors: Processors::from_iter([Processor::SpanMetricsCount]),
@@ -114,7 +129,8 @@ impl Node {
         };
         config.registry.collection_interval = Duration::from_millis(COLLECTION_INTERVAL_MS);
         // Half of a small limit is the reserve for overflow series.
-        config.registry.max_active_series = 2 * series_limit;
+        config.registry.max_active_series = 2 * options.series_limit;
+        config.home_generator = options.pin.to_owned();
         let dependencies = Dependencies {
             overrides: Overrides::fixed(config),
             remote_write: None,
@@ -123,18 +139,19 @@ impl Node {
             max_lanes: 1,
             deduplicate_pushes: true,
             instance_label: Arc::clone(&member.id),
-            state_dir: Some(self.directory.clone()),
+            state_dir: Some(self.directory.join("state")),
             retire_after: Duration::ZERO,
             activity: ActivityMemory::default(),
             span_store: None,
         };
-        let identity = ClusterIdentity {
-            id: Arc::clone(&member.id),
-            incarnation: member.incarnation,
-            seed: ClusterSeed::from_text("cluster"),
-        };
         let outlet = Box::new(self.spool.clone());
-        let homes = Homes::new(dependencies, identity, self.metrics.clone(), outlet, now);
+        let homes = Homes::new(
+            dependencies,
+            voter,
+            ClusterSeed::from_text("cluster"),
+            self.metrics.clone(),
+            outlet,
+        );
         crate::state_persistence::restore(&homes.tenants, Some(&homes)).remove();
         homes
     }
@@ -203,22 +220,45 @@ impl Process {
         self.report = self
             .balancer
             .report(&measured, &others, &self.placement, now);
+        self.report.has_quorum = self.voter.has_quorum();
     }
 
     /// Returns the ring as it sees it.
     pub(super) fn observe(&mut self, now_ms: u64, bug: Option<Bug>) -> Observation {
-        let others = self.known.values().map(|heard| Member {
+        let known = self
+            .known
+            .values()
+            .filter(|heard| now_ms - heard.at_ms < DROPPED_MS);
+        let others = known.map(|heard| Member {
             is_alive: heard.count > 2 && now_ms - heard.at_ms <= DEAD_MS,
             can_be_home: heard.member.can_be_home || bug == Some(Bug::OldGeneratorBecomesHome),
             ..heard.member.clone()
         });
         let mut members: Vec<_> = others.chain([self.member.clone()]).collect();
-        members.retain(|member| member.is_alive || bug != Some(Bug::IgnoresTheQuorum));
+        let dead = members.extract_if(.., |member| {
+            !member.is_alive && bug == Some(Bug::IgnoresTheQuorum)
+        });
+        let forgotten = dead
+            .map(|member| (member.id.to_string(), member.incarnation))
+            .collect();
+        let reports = self
+            .known
+            .values()
+            .map(|heard| (&heard.member, &heard.report));
+        let reports = reports.chain([(&self.member, &self.report)]);
+        if bug != Some(Bug::HidesItsLackOfAQuorum)
+            && reports
+                .clone()
+                .any(|(_, report)| report.has_quorum == Some(false))
+        {
+            let reports = reports.map(|(member, report)| (Arc::clone(&member.id), report.clone()));
+            NodeReport::suspend_minority(&reports.collect::<Vec<_>>(), &mut members);
+        }
         members.sort_by(|a, b| a.id.cmp(&b.id));
         if self.placement.members() != members {
             let key = members
                 .iter()
-                .map(|it| (Arc::clone(&it.id), it.owns_tokens()))
+                .map(|it| (Arc::clone(&it.id), Arc::clone(&it.zone), it.owns_tokens()))
                 .collect();
             self.placement = Arc::new(PLACEMENTS.with_borrow_mut(|known| {
                 known
@@ -232,13 +272,13 @@ impl Process {
         if *self.placement.assignments() != assignments {
             self.placement = Arc::new(self.placement.with_assignments(assignments));
         }
-        let silent = self
-            .known
-            .values()
-            .filter(|heard| now_ms - heard.at_ms > SILENT_MS);
+        let members = self.placement.members().iter();
         Observation {
-            placement: Arc::clone(&self.placement),
-            silent: silent.map(|heard| Arc::clone(&heard.member.id)).collect(),
+            members: members
+                .map(|member| (member.clone(), member.can_be_home))
+                .collect(),
+            stopped: Vec::new(),
+            forgotten,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A model of the spools and of a receiver that checks each sample.
+//! A model of the spools and of a receiver that checks each sample and computes increases as Prometheus does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,6 +18,8 @@ struct Sample {
     tenant: TenantId,
     name: String,
     point: Point,
+    /// The time at which its series started from 0.
+    started_ms: i64,
 }
 
 /// The undelivered samples of a generator. Clones share them.
@@ -30,17 +32,27 @@ pub(super) struct Spool {
 
 #[derive(Debug, Default)]
 pub(super) struct Receiver {
-    last: BTreeMap<(TenantId, String), Point>,
+    /// The samples of each series, sorted by time.
+    series: BTreeMap<(TenantId, String), Vec<Sample>>,
+    /// Whether a sample may arrive after later ones. A frozen home delivers what was confirmed before.
+    pub(super) allows_late_samples: bool,
     /// When each tenant's last sample arrived, and the longest time between two.
     arrived_ms: BTreeMap<TenantId, u64>,
-    pub(super) longest_gap_ms: u64,
+    longest_gap_ms: u64,
     pub(super) violations: Vec<String>,
 }
 
 struct Sink<'a> {
     tenant: &'a TenantId,
     name: String,
+    started_ms: i64,
     samples: &'a mut VecDeque<Sample>,
+}
+
+impl Sample {
+    fn is_restart_after(&self, before: &Self) -> bool {
+        self.started_ms != before.started_ms
+    }
 }
 
 impl Spool {
@@ -62,6 +74,7 @@ impl Outlet for Spool {
         held.replay(&mut Sink {
             tenant,
             name,
+            started_ms: 0,
             samples,
         });
     }
@@ -84,41 +97,84 @@ impl Receiver {
 
     /// Receives all samples of a spool.
     pub(super) fn receive(&mut self, spool: &Spool, writer: usize, now_ms: u64) {
-        for Sample {
-            tenant,
-            name,
-            point,
-        } in spool.samples.lock().drain(..)
-        {
+        for sample in spool.samples.lock().drain(..) {
             let before_ms = self
                 .arrived_ms
-                .insert(tenant.clone(), now_ms)
+                .insert(sample.tenant.clone(), now_ms)
                 .unwrap_or(now_ms);
             self.longest_gap_ms = self.longest_gap_ms.max(now_ms - before_ms);
-            let what = format!("at {now_ms} ms node {writer} writes {point:?} for {tenant} {name}");
-            match self.last.insert((tenant, name), point) {
-                Some(last) if point.timestamp_ms <= last.timestamp_ms => {
-                    self.violations
-                        .push(format!("{what}, out of order after {last:?}"));
-                }
-                Some(last) if point.value < last.value => self
-                    .violations
-                    .push(format!("{what}, so it falls from {last:?}")),
-                _ => {}
+            let series = self
+                .series
+                .entry((sample.tenant.clone(), sample.name.clone()))
+                .or_default();
+            let time_ms = sample.point.timestamp_ms;
+            let place = series.partition_point(|other| other.point.timestamp_ms < time_ms);
+            if let Some(Sample { point, .. }) = series.get(place)
+                && (!self.allows_late_samples || point.timestamp_ms == time_ms)
+            {
+                self.violations.push(format!(
+                    "at {now_ms} ms node {writer} writes {sample:?}, out of order after {point:?}"
+                ));
             }
+            series.insert(place, sample);
         }
+    }
+
+    /// Returns each sample that is lower than the one before it, or from a later start, with that one.
+    fn drops(&self) -> impl Iterator<Item = (&Sample, &Sample)> {
+        let pairs = self
+            .series
+            .values()
+            .flat_map(|series| series.iter().zip(&series[1..]));
+        pairs.filter(|(before, next)| {
+            next.point.value < before.point.value || next.is_restart_after(before)
+        })
+    }
+
+    /// Returns the number of counters that have started again.
+    pub(super) fn resets(&self) -> usize {
+        self.drops().count()
+    }
+
+    /// Describes the falls to a value that Prometheus would count a second time.
+    pub(super) fn falls(&self) -> impl Iterator<Item = String> {
+        // A zero sample is lost if the home fails between its copy and its samples. Then all counts are new.
+        let falls = self.drops().filter(|(_, next)| {
+            let series = self.series[&(next.tenant.clone(), next.name.clone())].iter();
+            let mut earlier = series.take_while(|other| other.point != next.point);
+            !earlier.all(|earlier| next.is_restart_after(earlier))
+        });
+        falls.map(|(before, next)| format!("{next:?} falls from {:?}", before.point))
+    }
+
+    /// Returns the number of restarts that lack their zero sample.
+    pub(super) fn missing_zeros(&self) -> usize {
+        self.drops()
+            .filter(|(_, next)| next.point.value > 0.0)
+            .count()
     }
 
     /// Returns the span names of a tenant's series with their last values, without the overflow series.
     pub(super) fn series_of(&self, tenant: &TenantId) -> impl Iterator<Item = (&str, u64)> {
-        let series = self.last.iter();
+        let series = self.series.iter();
         let series = series.filter(move |((of, name), _)| of == tenant && name != OVERFLOW);
-        series.map(|((_, name), point)| (&**name, point.value as u64))
+        series.map(|((_, name), samples)| (&**name, samples.last().unwrap().point.value as u64))
     }
 
-    /// Returns the sum of the last values.
+    /// Returns the longest time without samples of a tenant, including the present one.
+    pub(super) fn longest_gap_ms(&self, now_ms: u64) -> u64 {
+        let gaps = self
+            .arrived_ms
+            .values()
+            .map(|arrived_ms| now_ms - arrived_ms);
+        gaps.fold(self.longest_gap_ms, u64::max)
+    }
+
+    /// Returns the increase of all counters.
     pub(super) fn spans(&self) -> u64 {
-        self.last.values().map(|point| point.value as u64).sum()
+        let last = self.series.values().filter_map(|series| series.last());
+        let peaks = self.drops().map(|(before, _)| before).chain(last);
+        peaks.map(|sample| sample.point.value as u64).sum()
     }
 }
 
@@ -128,11 +184,16 @@ impl SampleSink for Sink<'_> {
         name.clone_into(&mut self.name);
     }
 
+    fn started(&mut self, timestamp_ms: i64) {
+        self.started_ms = timestamp_ms;
+    }
+
     fn series(&mut self, _: Series<'_>, points: &[Point], _: Option<Exemplar>) {
         self.samples.extend(points.iter().map(|point| Sample {
             tenant: self.tenant.clone(),
             name: self.name.clone(),
             point: *point,
+            started_ms: self.started_ms,
         }));
     }
 

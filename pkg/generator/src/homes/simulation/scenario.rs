@@ -3,8 +3,8 @@
 use ring::{MemberState, Shard};
 
 use super::Bug;
-use super::cluster::{Cluster, Options, TICK_MS};
-use super::node::{COLLECTION_INTERVAL_MS, DEAD_MS};
+use super::cluster::{Cluster, DISTRIBUTORS, GENERATORS, Options};
+use super::node::COLLECTION_INTERVAL_MS;
 
 /// The number of series, without overflow series, of tenants in runs with a limit. They send more span names.
 const SERIES_LIMIT: u64 = 3;
@@ -16,8 +16,14 @@ pub(super) enum Scenario {
     Changes,
     /// An operator makes these changes while calls get lost and the receiver is down. All generators may restart.
     RoughChanges,
-    /// Generators crash, freeze or are cut off.
+    /// Generators crash, freeze or are cut off, one after the other.
     Failures,
+    /// A minority of the generators and most distributors stay broken, in some runs for 15 minutes.
+    BrokenMinority,
+    /// The holder of a copy is away for a moment. Later the zone of the home fails.
+    ZoneFailure,
+    /// Any nodes and links fail at the same time.
+    Chaos,
     /// The home of a tenant has much other work, so the tenant must move.
     Imbalance,
     /// Generators of a version without homes are replaced one by one.
@@ -28,16 +34,41 @@ pub(super) enum Scenario {
 pub(super) struct Outcome {
     pub(super) violations: Vec<String>,
     pub(super) log: Vec<String>,
+    pub(super) missing_zeros: usize,
 }
 
 impl Scenario {
+    fn is_planned(self) -> bool {
+        matches!(
+            self,
+            Self::Changes | Self::RoughChanges | Self::Imbalance | Self::Upgrade
+        )
+    }
+
+    /// Returns whether it has faults at the same time, after which counters may start at 0.
+    fn may_reset(self) -> bool {
+        matches!(self, Self::BrokenMinority | Self::Chaos)
+    }
+
+    /// Returns the longest allowed time without samples.
+    fn max_gap_ms(self) -> u64 {
+        match self {
+            Self::Changes | Self::Imbalance | Self::Upgrade => COLLECTION_INTERVAL_MS + 2_000,
+            Self::Failures | Self::BrokenMinority | Self::ZoneFailure => {
+                COLLECTION_INTERVAL_MS + 5_000
+            }
+            Self::RoughChanges | Self::Chaos => u64::MAX,
+        }
+    }
+
     pub(super) fn of(seed: u64) -> Self {
         match seed % 10 {
-            0 | 1 => Self::Changes,
-            2 | 3 => Self::RoughChanges,
-            4..=7 => Self::Failures,
-            8 => Self::Imbalance,
-            _ => Self::Upgrade,
+            0 => Self::Changes,
+            1 | 2 => Self::RoughChanges,
+            3 | 4 => Self::Failures,
+            5 | 6 => Self::BrokenMinority,
+            7 | 8 => Self::Chaos,
+            _ => [Self::Imbalance, Self::Upgrade, Self::ZoneFailure][(seed / 30 % 3) as usize],
         }
     }
 }
@@ -50,32 +81,62 @@ pub(super) fn run(seed: u64, bug: Option<Bug>) -> Outcome {
     let (scenario, variant) = (Scenario::of(seed), seed / 10);
     let options = Options {
         bug,
-        series_limit: if variant % 4 == 1 { SERIES_LIMIT } else { 0 },
+        series_limit: if variant % 4 == 1 && !scenario.may_reset() {
+            SERIES_LIMIT
+        } else {
+            0
+        },
         // Scrapes cause additional copies, which could hide faults of the others.
-        has_scraper: variant % 4 == 2,
+        has_scraper: variant % 4 == 2 && !scenario.may_reset(),
+        zones: if scenario == Scenario::ZoneFailure {
+            2
+        } else {
+            1 + (variant / 4 % 3) as usize
+        },
+        pin: if scenario == Scenario::ZoneFailure {
+            "node-1"
+        } else {
+            ""
+        },
     };
     let mut cluster = Cluster::new(seed, options, directory.path());
-    for number in 0..3 + (variant % 3) as usize {
+    let generators = match scenario {
+        Scenario::ZoneFailure => 4,
+        Scenario::BrokenMinority => 3 + variant % 3,
+        Scenario::Chaos => 2 + variant % 4,
+        _ => 2 + variant % 3,
+    };
+    if !scenario.is_planned() {
+        cluster.entries = DISTRIBUTORS.into();
+        cluster.receiver.allows_late_samples = true;
+    }
+    for number in cluster
+        .entries
+        .clone()
+        .into_iter()
+        .chain(GENERATORS.take(generators as usize))
+    {
         cluster.nodes[number].is_old = scenario == Scenario::Upgrade && number != 1;
         cluster.start(number);
     }
-    cluster.wait(600);
+    cluster.wait(1_500);
     cluster.start_sending();
     cluster.wait(3_000);
-    cluster.play(scenario);
+    cluster.play(scenario, variant);
     cluster.wait(2_000);
     cluster.is_sending = false;
     // Scrapes must work after all that has happened.
     cluster.scraper.answers = 0;
     // A lost claim takes ten seconds to time out.
-    let timeout_ms = u64::from(scenario == Scenario::RoughChanges) * 10_000;
+    let timeout_ms =
+        u64::from(matches!(scenario, Scenario::RoughChanges | Scenario::Chaos)) * 10_000;
     cluster.wait(4 * COLLECTION_INTERVAL_MS + timeout_ms);
     cluster.check(scenario)
 }
 
 impl Cluster {
-    fn play(&mut self, scenario: Scenario) {
-        self.repeats = scenario != Scenario::Failures;
+    fn play(&mut self, scenario: Scenario, variant: u64) {
+        self.repeats = scenario.is_planned();
         match scenario {
             Scenario::Changes => (0..3).for_each(|_| self.change(false)),
             Scenario::RoughChanges => {
@@ -83,13 +144,18 @@ impl Cluster {
                 (0..3).for_each(|_| self.change(true));
                 self.loss_percent = 0;
                 // A generator whose last calls were lost has saved its counts, and must run once more.
-                for number in 1..self.nodes.len() {
+                for number in GENERATORS {
                     if self.nodes[number].process.is_none() {
                         self.start(number);
                     }
                 }
             }
             Scenario::Failures => (0..3).for_each(|_| self.fail()),
+            Scenario::BrokenMinority => {
+                self.break_minority(if variant % 16 == 15 { 900_000 } else { 12_000 })
+            }
+            Scenario::ZoneFailure => self.fail_zone(),
+            Scenario::Chaos => self.cause_chaos(),
             Scenario::Imbalance => self.overload_home(),
             Scenario::Upgrade => self.upgrade(),
         }
@@ -99,7 +165,9 @@ impl Cluster {
     fn change(&mut self, is_rough: bool) {
         let started = self.started();
         let number = self.pick(&started);
-        let absent = (1..self.nodes.len()).find(|number| !started.contains(number));
+        let absent = GENERATORS
+            .into_iter()
+            .find(|number| !started.contains(number));
         match (self.random(0..if is_rough { 7 } else { 4 }), absent) {
             (0, Some(absent)) => self.start(absent),
             (1, _) if started.len() > 2 => self.stop(&[number]),
@@ -130,35 +198,6 @@ impl Cluster {
         self.wait_between(1_000..3_000);
     }
 
-    /// Lets a generator fail and return.
-    fn fail(&mut self) {
-        let started = self.started();
-        let number = self.pick(&started);
-        // Both tenants may lose what arrived since their last copy, and until the failure is detected.
-        let spans = 2 * (COLLECTION_INTERVAL_MS + DEAD_MS + 2 * TICK_MS) / TICK_MS;
-        self.may_lose += spans;
-        let kind = self.random(0..3);
-        self.note(
-            ["crash of", "freeze of", "partition of"][kind as usize],
-            number,
-        );
-        match kind {
-            0 => {
-                self.may_lose_unnoticed += spans;
-                self.nodes[number].process = None;
-            }
-            1 => self.nodes[number].is_frozen = true,
-            _ => self.nodes[number].is_cut_off = true,
-        }
-        self.wait_between(100..7_000);
-        self.note("return of", number);
-        (self.nodes[number].is_frozen, self.nodes[number].is_cut_off) = (false, false);
-        if kind == 0 {
-            self.start(number);
-        }
-        self.wait_between(4_000..6_000);
-    }
-
     /// Gives the home of the small tenant other work, and waits until the tenant should have moved.
     fn overload_home(&mut self) {
         let placement = self.nodes[0].process.as_ref().unwrap().placement.clone();
@@ -174,7 +213,7 @@ impl Cluster {
         }
     }
 
-    fn homes_of_small_tenant(&self) -> Vec<usize> {
+    pub(super) fn homes_of_small_tenant(&self) -> Vec<usize> {
         let is_home = |number: &usize| {
             let homes = self.nodes[*number].accepting();
             let instance = homes.and_then(|homes| homes.tenants.get(&self.tenants[0]));
@@ -221,9 +260,12 @@ impl Cluster {
                 "{lost} spans are lost, and {reported} are reported"
             ));
         }
-        let may_pause = matches!(scenario, Scenario::RoughChanges | Scenario::Failures);
-        let gap_ms = self.receiver.longest_gap_ms;
-        if !may_pause && gap_ms > COLLECTION_INTERVAL_MS + 2_000 {
+        violations.extend(self.receiver.falls());
+        if self.receiver.resets() > 0 && !scenario.may_reset() {
+            violations.push(format!("{} counters are reset", self.receiver.resets()));
+        }
+        let gap_ms = self.receiver.longest_gap_ms(self.now_ms);
+        if gap_ms > scenario.max_gap_ms() {
             violations.push(format!("a tenant has no samples for {gap_ms} ms"));
         }
         if self.options.has_scraper && self.scraper.answers == 0 {
@@ -234,6 +276,7 @@ impl Cluster {
         }
         Outcome {
             violations,
+            missing_zeros: self.receiver.missing_zeros(),
             log: self.log,
         }
     }

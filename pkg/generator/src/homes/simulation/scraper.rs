@@ -54,7 +54,7 @@ impl Cluster {
     fn start_scrape(&mut self) -> Option<Pending> {
         let tenant = self.tenants[1].clone();
         // The order of the node that the scraper reaches may differ, so every second scrape asks any generator.
-        let order = Some(self.order(&tenant)).filter(|order| !order.is_empty())?;
+        let order = Some(self.order(0, &tenant)).filter(|order| !order.is_empty())?;
         let number = match self.now_ms.is_multiple_of(2 * INTERVAL_MS) {
             true => order[0],
             false => self.pick(&order),

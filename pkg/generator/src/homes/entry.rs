@@ -1,0 +1,140 @@
+//! Everything that a generator of a cluster has for one tenant beside its instance, and the steps on it.
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use homes::{Event, Host as _, NodeId, Step, Tenant, View};
+use model::TenantId;
+use ring::{Placement, Shard};
+
+use super::series_host::{Series, SeriesHost};
+use super::{Homes, shard_settings};
+
+/// How often the tenant's order is computed without a change of the ring. Its settings may have changed.
+const ORDER_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The number of generators at the start of the order that are remembered.
+const ORDER_LENGTH: usize = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Entry {
+    pub(super) machine: Tenant,
+    pub(super) series: Series,
+    /// Whether it is no longer in the map of tenants.
+    pub(super) is_removed: bool,
+    /// Whether the last step was a tick that left nothing to do. Then ticks skip the tenant for a while.
+    is_quiet: bool,
+    /// The first generators of the tenant's order, what they were computed from, and until when they apply.
+    order: Vec<NodeId>,
+    view: Weak<View>,
+    placement: Weak<Placement>,
+    order_until: Duration,
+}
+
+impl Entry {
+    /// Returns whether a tick would do nothing.
+    pub(super) fn is_resting(&self, view: &View, placement: &Placement, now: Duration) -> bool {
+        self.is_quiet && self.has_seen(view, placement) && now < self.order_until
+    }
+
+    fn has_seen(&self, view: &View, placement: &Placement) -> bool {
+        std::ptr::eq(self.view.as_ptr(), view) && std::ptr::eq(self.placement.as_ptr(), placement)
+    }
+
+    /// Does what is due.
+    pub(super) fn tick(&mut self, homes: &Homes, tenant: &TenantId, now: Instant) {
+        let has_instance = homes.tenants.get(tenant).is_some();
+        (self.is_quiet, self.is_removed) = self.step(homes, tenant, now, |step| {
+            step.tick();
+            // Pushes give a helper counts without a step.
+            let is_quiet = step.is_quiet() && has_instance == step.tenant.is_home();
+            (
+                is_quiet,
+                !has_instance && step.tenant.is_obsolete(step.view),
+            )
+        });
+    }
+
+    /// Runs a step of the state machine.
+    pub(super) fn step<T>(
+        &mut self,
+        homes: &Homes,
+        tenant: &TenantId,
+        now: Instant,
+        run: impl FnOnce(&mut Step<'_>) -> T,
+    ) -> T {
+        // Read under the tenant's lock, so that no vote in an old epoch follows one in a new epoch.
+        let (view, now) = (homes.state.voter.view(), homes.state.voter.time(now));
+        self.is_quiet = false;
+        self.update_order(homes, tenant, &view, now);
+        let mut host = SeriesHost {
+            instance: homes.tenants.get(tenant),
+            series: &mut self.series,
+            view: &view,
+            homes,
+            tenant,
+            now,
+        };
+        // The home was replaced during a deletion, which was then canceled.
+        if !self.machine.is_home()
+            && host.home().is_some()
+            && let Some(last) = host.become_helper()
+        {
+            host.report(Event::PossiblyLost(last.spans));
+        }
+        // The instance was idle or deleted.
+        let has_ended = host.home().is_none() && !homes.tenants.is_being_deleted(tenant);
+        let mut step = Step {
+            tenant: &mut self.machine,
+            host: &mut host,
+            view: &view,
+            order: &self.order,
+            now,
+        };
+        if has_ended {
+            step.step_down(None);
+        }
+        run(&mut step)
+    }
+
+    /// Deletes all counts, and releases the instance.
+    pub(super) fn forget(&mut self) {
+        self.machine.delete_counts();
+        self.series = Series::default();
+    }
+
+    /// Computes the tenant's order if it may have changed.
+    fn update_order(&mut self, homes: &Homes, tenant: &TenantId, view: &Arc<View>, now: Duration) {
+        let placement = homes.state.placement.load();
+        let has_seen = self.has_seen(view, &placement);
+        if has_seen && now < self.order_until {
+            return;
+        }
+        (self.view, self.placement) = (Arc::downgrade(view), Arc::downgrade(&placement));
+        self.order_until = now + ORDER_INTERVAL;
+        let config = homes.tenants.config_of(tenant);
+        let shard = Shard::of(Arc::clone(&placement), tenant, shard_settings(&config));
+        let members = shard
+            .homes()
+            .into_iter()
+            .filter_map(|index| placement.member(index));
+        let usable = members.filter(|member| view.is_usable(&member.id));
+        let order: Vec<_> = usable
+            .take(ORDER_LENGTH)
+            .map(|member| member.id.to_string())
+            .collect();
+        if !has_seen || order != self.order {
+            self.order = order;
+            self.machine.wake();
+        }
+        let home_generator = config.home_generator.as_str();
+        let is_unknown = !home_generator.is_empty() && placement.index_of(home_generator).is_none();
+        if is_unknown && self.machine.is_home() && homes.state.pin_log.admit().is_some() {
+            tracing::warn!(
+                %tenant,
+                home_generator,
+                "the ring has no generator with this id, so the tenant has another home; `spanmillctl ring` lists the ids"
+            );
+        }
+    }
+}

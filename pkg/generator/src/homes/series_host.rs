@@ -1,0 +1,378 @@
+//! A tenant's instance as the [`Host`] of its state machine.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use bytes::Bytes;
+use homes::{Collection, Event, Host, Increments, Request, Snapshot, Ticket, View};
+use model::{ClockState, TenantId};
+use prost::Message as _;
+use proto::cluster::home_request::Kind;
+use proto::cluster::{AppliedIncrements, TenantState};
+use telemetry::error_chain;
+
+use super::earlier_buckets::for_any_version;
+use super::shared_targets::SharedTargets;
+use super::{Homes, wire};
+use crate::instance::{CollectionKind, HeldSamples, Instance};
+
+/// How long the home remembers the last increments of a helper in a mixed cluster, in milliseconds.
+const APPLIED_MEMORY_MS: i64 = 60 * 60_000;
+
+/// What the host keeps between steps.
+#[derive(Debug, Default)]
+pub(super) struct Series {
+    /// Scrapes that wait for the next round.
+    pub(super) scrapes: Vec<mpsc::SyncSender<Bytes>>,
+    held: Option<Box<Held>>,
+    applied: Vec<AppliedIncrements>,
+    pub(super) targets: SharedTargets,
+    /// Whether the series have ended at a stop, and how many they were.
+    pub(super) has_ended: bool,
+    pub(super) ended: u64,
+}
+
+/// The output of a round that no quorum has confirmed yet.
+#[derive(Debug)]
+struct Held {
+    samples: Vec<HeldSamples>,
+    scrapes: Vec<mpsc::SyncSender<Bytes>>,
+    /// The series for the scrapes.
+    registry: Bytes,
+    /// Keeps an idle instance from being removed before its last samples are in the spool.
+    instance: Arc<Instance>,
+    since: Duration,
+}
+
+/// The host for one step.
+pub(super) struct SeriesHost<'a> {
+    pub(super) homes: &'a Homes,
+    pub(super) tenant: &'a TenantId,
+    pub(super) instance: Option<Arc<Instance>>,
+    pub(super) series: &'a mut Series,
+    pub(super) view: &'a View,
+    pub(super) now: Duration,
+}
+
+impl SeriesHost<'_> {
+    /// Returns the instance if it has the tenant's series.
+    pub(super) fn home(&self) -> Option<Arc<Instance>> {
+        self.instance.clone().filter(|instance| instance.is_home())
+    }
+
+    fn helper(&self) -> Option<&Instance> {
+        self.instance
+            .as_deref()
+            .filter(|instance| !instance.is_home())
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.homes.state.is_stopping.load(Ordering::Relaxed)
+    }
+
+    fn snapshot_of(&mut self, home: &Instance, state: TenantState, spans: u64) -> Snapshot {
+        let oldest_ms = self.homes.tenants.now_ms() - APPLIED_MEMORY_MS;
+        self.series
+            .applied
+            .retain(|applied| applied.applied_ms >= oldest_ms);
+        let state = TenantState {
+            applied: self.series.applied.clone(),
+            ..state
+        };
+        Snapshot {
+            body: state.encode_to_vec().into(),
+            spans,
+            last_sample_ms: home.collector.last_sample_ms(),
+        }
+    }
+
+    /// Reads a state, unless it is empty or older than the tenant's last deletion. Its holder may have missed that.
+    fn read(&self, body: &Bytes) -> Option<TenantState> {
+        let state = wire::body(body);
+        let is_deleted = self
+            .homes
+            .tenants
+            .deleted_ms(self.tenant)
+            .is_some_and(|deleted_ms| {
+                registry::Snapshot::open(&state.registry[..])
+                    .is_ok_and(|snapshot| snapshot.header().saved_ms <= deleted_ms)
+            });
+        (!is_deleted && !state.registry.is_empty()).then_some(state)
+    }
+
+    /// Notes increments that their helper may also send to the next home. Returns whether they are new.
+    fn note_applied(&mut self, source: &str, (incarnation, sequence): (u64, u64)) -> bool {
+        let applied = &mut self.series.applied;
+        let is_of_source =
+            |last: &AppliedIncrements| last.source == source && last.incarnation == incarnation;
+        if applied
+            .iter()
+            .any(|last| is_of_source(last) && last.sequence >= sequence)
+        {
+            return false;
+        }
+        applied.retain(|last| !is_of_source(last));
+        let (source, applied_ms) = (source.to_owned(), self.homes.tenants.now_ms());
+        applied.push(AppliedIncrements {
+            source,
+            incarnation,
+            sequence,
+            applied_ms,
+        });
+        true
+    }
+
+    fn report_unreadable(&self, source: &str, spans: u64, error: &registry::RestoreError) {
+        self.homes.state.metrics.spans_lost.inc_by(spans);
+        let (tenant, error) = (self.tenant, error_chain(error));
+        tracing::error!(%tenant, helper = source, spans, %error, "cannot read the counts of a helper");
+    }
+}
+
+impl Host for SeriesHost<'_> {
+    fn is_closed(&self) -> bool {
+        self.is_stopping() || self.homes.tenants.is_being_deleted(self.tenant)
+    }
+
+    fn lacks_processors(&self) -> bool {
+        // Earlier versions do not say whether they have any.
+        !self.view.is_mixed
+            && self
+                .homes
+                .tenants
+                .config_of(self.tenant)
+                .processors
+                .iter()
+                .next()
+                .is_none()
+    }
+
+    fn is_delivered(&self) -> bool {
+        let state = &self.homes.state;
+        state.may_leave_samples.load(Ordering::Relaxed)
+            || self
+                .home()
+                .is_some_and(|home| state.outlet.is_delivered(self.tenant, &home))
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.homes.tenants.dependencies.clock.corrected_millis()
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.homes.state.next_sequence()
+    }
+
+    fn send(&mut self, to: &str, request: Request, ticket: Ticket) {
+        let mut request = wire::request(self.tenant, &self.view.id, request);
+        if let Some(Kind::Increments(increments)) = &mut request.kind {
+            if increments.for_memory == 0 {
+                *increments = for_any_version(
+                    &self.homes.tenants.config_of(self.tenant),
+                    std::mem::take(increments),
+                );
+            }
+            if let Some((helper, home)) = self.instance.as_ref().zip(self.view.peers.get(to)) {
+                self.series
+                    .targets
+                    .offer(helper, (to.to_owned(), home.incarnation), increments);
+            }
+        }
+        self.homes
+            .state
+            .outbox
+            .add(to, self.tenant, request, ticket);
+    }
+
+    fn become_home(&mut self, state: Option<&Bytes>, after_ms: i64) -> Option<bool> {
+        let (tenants, tenant) = (&self.homes.tenants, self.tenant);
+        tenants.with_instance(tenant, |_| ()).ok()?;
+        self.instance = tenants.get(tenant);
+        let role = self.instance.as_ref()?.role();
+        let state = state.and_then(|body| self.read(body));
+        let restored = state.as_ref().and_then(|state| {
+            let restored = role.restore(&state.registry).inspect_err(|error| {
+                tenants.dependencies.metrics.restore_failures.inc();
+                let error = error_chain(error);
+                tracing::warn!(%tenant, %error, "cannot restore the series of a tenant, its counters restart from 0");
+            });
+            Some((restored.ok()?, state))
+        });
+        let has_continued = restored.is_some();
+        role.become_home(restored, after_ms);
+        self.homes.state.metrics.taken_over(has_continued);
+        *self.series = Series {
+            applied: state.unwrap_or_default().applied,
+            ..Series::default()
+        };
+        Some(has_continued)
+    }
+
+    fn become_helper(&mut self) -> Option<Snapshot> {
+        (self.series.held, self.series.scrapes) = (None, Vec::new());
+        let home = self.home()?;
+        let (state, spans) = home.role().become_helper();
+        Some(self.snapshot_of(&home, state, spans))
+    }
+
+    fn hold(&mut self, collection: Option<Collection>) -> bool {
+        let Some(instance) = self.home() else {
+            return false;
+        };
+        let has_time = match self.homes.tenants.dependencies.clock.state() {
+            ClockState::Trusted => true,
+            ClockState::Wrong { .. } => self.is_stopping(),
+            ClockState::Unchecked => false,
+        };
+        let collected = match collection {
+            Some(Collection::End) => {
+                let collected = instance.collect(CollectionKind::HeldEnd);
+                self.series.has_ended = true;
+                collected.inspect(|collected| self.series.ended = collected.ended)
+            }
+            Some(Collection::Regular) if has_time => instance.collect(CollectionKind::Held),
+            Some(Collection::Regular) | None => None,
+        };
+        let scrapes = std::mem::take(&mut self.series.scrapes);
+        self.series.held = (collected.is_some() || !scrapes.is_empty()).then(|| {
+            let samples = collected.unwrap_or_default().held;
+            Box::new(Held {
+                samples,
+                scrapes,
+                registry: Bytes::new(),
+                instance,
+                since: self.now,
+            })
+        });
+        self.series.held.is_some()
+    }
+
+    fn snapshot(&mut self) -> Snapshot {
+        let Some(home) = self.home() else {
+            return Snapshot::default();
+        };
+        let spans = home.role().take_uncopied_spans();
+        let snapshot = self.snapshot_of(&home, home.role().state(), spans);
+        if let Some(held) = &mut self.series.held {
+            held.registry = wire::body(&snapshot.body).registry;
+        }
+        snapshot
+    }
+
+    fn write(&mut self, has_copy: bool) {
+        let Some(held) = self.series.held.take() else {
+            return;
+        };
+        // Distributors could mistake the copy for a scrape for that of a collection just after it.
+        if has_copy && !held.samples.is_empty() {
+            held.instance
+                .role()
+                .note_confirmed_copy(self.now.saturating_sub(held.since));
+        }
+        for samples in &held.samples {
+            self.homes
+                .state
+                .outlet
+                .append(self.tenant, &held.instance, samples);
+        }
+        for scrape in held.scrapes {
+            // Fails if the scrape has timed out.
+            let _ = scrape.try_send(held.registry.clone());
+        }
+    }
+
+    fn has_counts(&self) -> bool {
+        self.helper()
+            .is_some_and(|helper| helper.role().has_increments())
+    }
+
+    fn has_urgent_counts(&self) -> bool {
+        self.view.own.is_leaving || self.helper().is_some_and(|helper| helper.role().is_full())
+    }
+
+    fn take_counts(&mut self) -> Option<(Bytes, u64)> {
+        self.helper()?.role().take_increments()
+    }
+
+    fn add_counts(
+        &mut self,
+        source: &str,
+        Increments {
+            id,
+            for_memory,
+            spans,
+            body,
+        }: &Increments,
+    ) {
+        let Some(home) = self.home() else { return };
+        if *for_memory == 0 && *id != (0, 0) && !self.note_applied(source, *id) {
+            return;
+        }
+        let state = &self.homes.state;
+        home.update_unless_collecting(&self.homes.tenants.dependencies.overrides);
+        match home.role().add_increments(body, *spans) {
+            Ok(0) => {}
+            Ok(series) => {
+                state.metrics.series_rejected.inc_by(series);
+                if let Some(suppressed) = state.rejection_log.admit() {
+                    tracing::warn!(
+                        tenant = %self.tenant, helper = source, series, suppressed,
+                        "a helper has other metrics than this generator, or unrelated histogram buckets; their \
+                         counts are lost until both have the same settings for the tenant"
+                    );
+                }
+            }
+            // Sending them again would not help.
+            Err(error) => self.report_unreadable(source, *spans, &error),
+        }
+    }
+
+    fn counts_between(&mut self, earlier: &Bytes, later: &Bytes, spans: u64) -> Option<Bytes> {
+        let counts = registry::increments_between(
+            &wire::body(earlier).registry,
+            &self.read(later)?.registry,
+        );
+        let counts =
+            counts.inspect_err(|error| self.report_unreadable(&self.view.id, spans, error));
+        counts.ok()?.map(Bytes::from)
+    }
+
+    fn report(&mut self, event: Event<'_>) {
+        let (state, tenant) = (&self.homes.state, self.tenant);
+        match event {
+            Event::Transition { name, term, peer } => {
+                tracing::debug!(%tenant, transition = name, term, peer, "the role for a tenant has changed");
+            }
+            Event::StartedInDoubt => {
+                if let Some(suppressed) = state.doubt_log.admit() {
+                    tracing::warn!(
+                        %tenant, suppressed,
+                        "generators that have failed may have written later samples than those of the newest copy, \
+                         so the counters of a tenant restart from 0"
+                    );
+                }
+            }
+            Event::WrittenWithoutCopy => {
+                state.metrics.unconfirmed_collections.inc();
+                if let Some(suppressed) = state.unconfirmed_log.admit() {
+                    tracing::warn!(
+                        %tenant, suppressed,
+                        "no generator took the copy of a tenant's state in time; a crash of this generator would \
+                         restart its counters from 0"
+                    );
+                }
+            }
+            Event::PossiblyLost(spans) => {
+                state.metrics.spans_lost.inc_by(spans);
+                if let Some(suppressed) = state.loss_log.admit() {
+                    tracing::error!(
+                        %tenant, spans, suppressed,
+                        "spans may be lost: after a failure it is unknown whether another generator has their \
+                         counts, so they are not sent again"
+                    );
+                }
+            }
+        }
+    }
+}

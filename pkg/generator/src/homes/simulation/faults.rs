@@ -1,0 +1,186 @@
+//! The faults of nodes and links, and the scenarios that combine them.
+
+use super::cluster::{Cluster, DISTRIBUTORS, NODES, TICK_MS};
+use super::network::Traffic::{self, Answers, Gossip, Requests};
+use super::node::COLLECTION_INTERVAL_MS;
+
+const ALL: &[Traffic] = &[Gossip, Requests, Answers];
+
+/// The network faults of a node: the traffic from it and to it that is dropped.
+const CUTS: [(&str, &[Traffic], &[Traffic]); 10] = [
+    ("partition of", ALL, ALL),
+    ("nothing from", ALL, &[]),
+    ("nothing to", &[], ALL),
+    ("no gossip with", &[Gossip], &[Gossip]),
+    ("no gossip from", &[Gossip], &[]),
+    ("no gossip to", &[], &[Gossip]),
+    ("no calls with", &[Requests], &[Requests]),
+    ("no calls from", &[Requests], &[]),
+    ("no calls to", &[], &[Requests]),
+    ("no answers from", &[Answers], &[]),
+];
+
+/// The time that counts take from a helper to a confirmed copy.
+const UNCOPIED_MS: u64 = COLLECTION_INTERVAL_MS + 1_500;
+
+impl Cluster {
+    /// Lets a generator fail and return.
+    pub(super) fn fail(&mut self) {
+        let before = self.running();
+        let number = self.pick(&self.started());
+        self.break_node(number, self.now_ms);
+        self.wait_between(100..9_000);
+        self.heal(&before);
+        self.wait_between(4_000..6_000);
+    }
+
+    /// Breaks nodes outside a healthy core, and demands that the core counts while they stay broken.
+    pub(super) fn break_minority(&mut self, duration_ms: u64) {
+        let (before, since_ms) = (self.running(), self.now_ms);
+        let mut broken = self.homes_of_small_tenant();
+        if self.started().len() == 5 {
+            broken.push(self.pick(&self.started()));
+        }
+        broken.extend(&DISTRIBUTORS[1..]);
+        self.may_lose = u64::MAX;
+        for _ in 0..2 {
+            broken
+                .iter()
+                .for_each(|number| self.break_node(*number, since_ms));
+            self.wait_between(8_000..10_000);
+        }
+        self.demand_progress(duration_ms);
+        self.heal(&before);
+    }
+
+    /// Lets the odd nodes fail, whose first is the home. Most distributors are in the other zone.
+    pub(super) fn fail_zone(&mut self) {
+        let before = self.running();
+        assert_eq!(self.homes_of_small_tenant(), [1]);
+        let away = self.pick(&[2, 4]);
+        self.cut(away, CUTS[0], &before);
+        self.wait(3_500);
+        self.heal(&before);
+        self.wait_between(4_000..6_000);
+        for number in [1, 3, 7] {
+            self.crash(number, self.now_ms);
+            self.cut(number, CUTS[0], &before);
+        }
+        self.wait(8_000);
+        self.demand_progress(8_000);
+        self.heal(&before);
+    }
+
+    /// Breaks and heals anything at any time.
+    pub(super) fn cause_chaos(&mut self) {
+        let (before, since_ms) = (self.running(), self.now_ms);
+        self.may_lose = u64::MAX;
+        for _ in 0..9 {
+            let homes = self.homes_of_small_tenant();
+            let among = if !homes.is_empty() && self.random(0..3) == 0 {
+                &homes
+            } else {
+                &before
+            };
+            let number = self.pick(among);
+            match self.random(0..5) {
+                0 => self.heal(&before),
+                _ => self.break_node(number, since_ms),
+            }
+            self.wait_between(0..5_000);
+        }
+        self.heal(&before);
+        self.wait(8_000);
+        self.demand_progress(6_000);
+    }
+
+    /// Checks that the spans of distributor 0 reach the receiver for some time.
+    fn demand_progress(&mut self, duration_ms: u64) {
+        self.entries = vec![0];
+        let before = self.receiver.spans();
+        self.wait(duration_ms);
+        let (counted, due) = (
+            self.receiver.spans() - before,
+            spans_in(duration_ms - UNCOPIED_MS),
+        );
+        if counted < due {
+            self.receiver.violations.push(format!(
+                "{counted} of {due} spans count while the faults last"
+            ));
+        }
+    }
+
+    /// Gives a node any fault. The cluster was healthy until `since_ms`.
+    fn break_node(&mut self, number: usize, since_ms: u64) {
+        match self.random(0..6) {
+            0 | 1 => self.crash(number, since_ms),
+            2 => {
+                self.note("freeze of", number);
+                self.nodes[number].is_frozen = true;
+            }
+            _ => {
+                let cut = CUTS[self.random(0..CUTS.len() as u64) as usize];
+                let others = match self.random(0..3) {
+                    0 => self.started(),
+                    1 => (1..NODES).filter(|_| self.random(0..2) == 0).collect(),
+                    _ => (0..NODES).collect(),
+                };
+                self.cut(number, cut, &others);
+            }
+        }
+    }
+
+    fn crash(&mut self, number: usize, since_ms: u64) {
+        self.note("crash of", number);
+        self.nodes[number].is_frozen = false;
+        if self.nodes[number]
+            .process
+            .take()
+            .is_some_and(|process| process.homes.is_some())
+        {
+            let spans = spans_in(UNCOPIED_MS + self.now_ms - since_ms);
+            self.may_lose = self.may_lose.saturating_add(spans);
+            self.may_lose_unnoticed += spans;
+        }
+    }
+
+    fn cut(
+        &mut self,
+        number: usize,
+        (name, from, to): (&str, &[Traffic], &[Traffic]),
+        others: &[usize],
+    ) {
+        self.note(&format!("for {others:?}, {name}"), number);
+        for other in others {
+            self.cuts
+                .extend(from.iter().map(|traffic| (*traffic, number, *other)));
+            self.cuts
+                .extend(to.iter().map(|traffic| (*traffic, *other, number)));
+        }
+    }
+
+    fn running(&self) -> Vec<usize> {
+        (0..NODES)
+            .filter(|number| self.nodes[*number].process.is_some())
+            .collect()
+    }
+
+    /// Ends all faults of these nodes.
+    fn heal(&mut self, nodes: &[usize]) {
+        self.log.push(format!("{} ms: all faults end", self.now_ms));
+        self.cuts.clear();
+        self.nodes
+            .iter_mut()
+            .for_each(|node| node.is_frozen = false);
+        for number in nodes {
+            if self.nodes[*number].process.is_none() {
+                self.start(*number);
+            }
+        }
+    }
+}
+
+/// Returns the number of spans that both tenants send in a time.
+fn spans_in(millis: u64) -> u64 {
+    2 * millis / TICK_MS
+}

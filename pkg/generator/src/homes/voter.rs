@@ -1,0 +1,272 @@
+//! Connects [`Voting`] to the ring, the disk and the log.
+
+mod files;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use homes::{Failure, Gossip, Heartbeat, Identity, NodeId, Phase, Sighting, View, Voting};
+use model::Clock;
+use parking_lot::Mutex;
+use ring::{Member, MemberState, Role};
+
+use self::files::{Files, Votes};
+
+/// A generator as a voter, or a distributor as a witness. Clones share it.
+///
+/// Methods with a time as an argument block while a vote is written to disk.
+#[derive(Clone, Debug)]
+pub struct Voter(Arc<Shared>);
+
+/// The ring as a node sees it now.
+#[derive(Clone, Debug, Default)]
+pub struct Observation {
+    /// All members, each with whether its version has a roster.
+    pub members: Vec<(Member, bool)>,
+    /// See [`Gossip::stopped`].
+    pub stopped: Vec<NodeId>,
+    /// See [`Gossip::forgotten`].
+    pub forgotten: BTreeMap<NodeId, u64>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    voting: Mutex<Voting>,
+    view: ArcSwap<View>,
+    /// The members of the ring, and generators that still answer although gossip has dropped them.
+    members: Mutex<BTreeMap<Arc<str>, Member>>,
+    phase: Mutex<Phase>,
+    proven_epoch: AtomicU64,
+    health: Mutex<Health>,
+    /// `None` if the node is no generator.
+    files: Option<Files>,
+    saved_votes: Mutex<Votes>,
+    clock: Clock,
+    started: Instant,
+}
+
+/// What operators were told last.
+#[derive(Debug, Default)]
+struct Health {
+    has_quorum: Option<bool>,
+    unanswered: BTreeMap<NodeId, String>,
+}
+
+impl Voter {
+    /// Starts with what a generator has stored in its data directory.
+    pub fn open(mut own: Identity, directory: &Path, clock: Clock, now: Instant) -> Self {
+        let files = own.is_generator.then(|| Files::new(directory, &own.id));
+        let stored = files
+            .as_ref()
+            .and_then(Files::read_roster)
+            .unwrap_or_default();
+        let saved = files.as_ref().and_then(Files::read_votes);
+        let (memory, votes) = saved.unwrap_or((own.memory, Votes::new()));
+        own.memory = memory;
+        let voting = Voting::new(own, stored, clock.corrected_millis());
+        Self(Arc::new(Shared {
+            view: ArcSwap::new(Arc::clone(voting.view())),
+            voting: Mutex::new(voting),
+            members: Mutex::default(),
+            phase: Mutex::default(),
+            proven_epoch: AtomicU64::new(0),
+            health: Mutex::default(),
+            saved_votes: Mutex::new(votes),
+            files,
+            clock,
+            started: now,
+        }))
+    }
+
+    /// Does what is due, and returns the heartbeats to send. Call this every 100 ms.
+    pub fn tick(&self, observation: &Observation, now: Instant) -> Vec<(Member, Heartbeat)> {
+        let gossip = self.observe(observation);
+        let due = self.step(now, |voting| {
+            let due = voting.tick(gossip);
+            self.0.health.lock().update(voting);
+            due
+        });
+        self.address(due, now)
+    }
+
+    /// Answers the heartbeat of another node.
+    pub fn answer(&self, heartbeat: Heartbeat, now: Instant) -> Heartbeat {
+        self.step(now, |voting| voting.answer(heartbeat))
+    }
+
+    /// Handles the result of a heartbeat, and returns further ones to send.
+    pub fn answered(
+        &self,
+        by: &str,
+        sent: Instant,
+        result: Result<Heartbeat, Failure>,
+        now: Instant,
+    ) -> Vec<(Member, Heartbeat)> {
+        let due = self.step(now, |voting| voting.answered(by, self.time(sent), result));
+        self.address(due, now)
+    }
+
+    /// Returns whether it reaches enough generators to write samples; `None` if it cannot tell yet.
+    pub fn has_quorum(&self) -> Option<bool> {
+        self.0.health.lock().has_quorum
+    }
+
+    /// Returns the generators that do not answer, each with the reason.
+    pub fn unanswered(&self) -> BTreeMap<NodeId, String> {
+        self.0.health.lock().unanswered.clone()
+    }
+
+    pub(super) fn view(&self) -> Arc<View> {
+        self.0.view.load_full()
+    }
+
+    /// Converts a moment to the time of the state machines.
+    pub(super) fn time(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.0.started)
+    }
+
+    pub(super) fn member(&self, id: &str) -> Option<Member> {
+        self.0.members.lock().get(id).cloned()
+    }
+
+    /// Enters a phase, unless it is in a later one.
+    pub(super) fn enter(&self, next: Phase) {
+        let mut phase = self.0.phase.lock();
+        *phase = next.max(*phase);
+    }
+
+    pub(super) fn note_proven_epoch(&self, epoch: u64) {
+        self.0.proven_epoch.store(epoch, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_needed(&self) -> bool {
+        self.0.voting.lock().is_needed()
+    }
+
+    /// Returns the votes of the previous process, and deletes their file. After a crash it would be outdated.
+    pub(super) fn take_saved_votes(&self) -> Votes {
+        self.0.files.iter().for_each(Files::remove_votes);
+        std::mem::take(&mut self.0.saved_votes.lock())
+    }
+
+    /// Saves the votes at a planned stop, so that the next process has the same memory.
+    pub(super) fn save_votes(&self, votes: Votes) {
+        let view = self.view();
+        if view.is_mixed {
+            // The next process may be of a version that does not keep these files up to date.
+            self.remove_files();
+        } else if let Some(files) = &self.0.files {
+            files.write_votes(view.own.memory, votes);
+        }
+    }
+
+    pub(super) fn remove_files(&self) {
+        self.0.files.iter().for_each(Files::remove_roster);
+    }
+
+    fn step<T>(&self, now: Instant, run: impl FnOnce(&mut Voting) -> T) -> T {
+        let mut voting = self.0.voting.lock();
+        voting.set_time(self.time(now), self.0.clock.corrected_millis());
+        let result = run(&mut voting);
+        if let Some((files, stored)) = self.0.files.as_ref().zip(voting.take_changed()) {
+            files.write_roster(stored);
+        }
+        self.0.view.store(Arc::clone(voting.view()));
+        result
+    }
+
+    fn observe(&self, observation: &Observation) -> Gossip {
+        let (view, mut known) = (self.view(), self.0.members.lock());
+        known.retain(|id, _| view.peers.contains_key(&**id));
+        let mut nodes = Vec::new();
+        for (member, can_vote) in &observation.members {
+            known.insert(Arc::clone(&member.id), member.clone());
+            if *member.id == view.id {
+                if member.state != MemberState::Joining {
+                    self.enter(Phase::Running);
+                }
+            } else if member.role == Role::Distributor
+                || member.role.generates() && member.can_be_home
+            {
+                nodes.push(Sighting {
+                    node: Identity {
+                        id: member.id.to_string(),
+                        incarnation: member.incarnation,
+                        memory: member.incarnation,
+                        zone: member.zone.to_string(),
+                        is_generator: member.role.generates(),
+                    },
+                    is_alive: member.is_alive,
+                    is_leaving: member.state == MemberState::Leaving,
+                    can_vote: *can_vote,
+                });
+            }
+        }
+        Gossip {
+            nodes,
+            stopped: observation.stopped.clone(),
+            forgotten: observation.forgotten.clone(),
+            phase: *self.0.phase.lock(),
+            proven_epoch: self.0.proven_epoch.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Finds the address for each heartbeat. Those without one fail.
+    fn address(&self, due: Vec<(NodeId, Heartbeat)>, now: Instant) -> Vec<(Member, Heartbeat)> {
+        let mut addressed = Vec::new();
+        for (id, heartbeat) in due {
+            if let Some(member) = self.member(&id) {
+                addressed.push((member, heartbeat));
+            } else {
+                let reason = "it is a voter, but not in the ring".to_owned();
+                addressed.extend(self.answered(
+                    &id,
+                    now,
+                    Err(Failure {
+                        reason,
+                        is_refused: true,
+                    }),
+                    now,
+                ));
+            }
+        }
+        addressed
+    }
+}
+
+impl Health {
+    fn update(&mut self, voting: &Voting) {
+        let (view, unanswered) = (voting.view(), voting.unanswered());
+        for (id, reason) in unanswered
+            .iter()
+            .filter(|(id, _)| !self.unanswered.contains_key(*id))
+        {
+            tracing::warn!("this generator gets no answer from {id}: {reason}");
+        }
+        for generator in self
+            .unanswered
+            .keys()
+            .filter(|id| !unanswered.contains_key(*id))
+        {
+            tracing::info!(
+                generator,
+                "a generator answers again, or has left the cluster"
+            );
+        }
+        self.unanswered = unanswered;
+        if view.own.has_quorum {
+            if self.has_quorum.replace(true) == Some(false) {
+                tracing::info!("this generator reaches a majority of the generators again");
+            }
+        } else if voting.lacks_quorum() && self.has_quorum.replace(false) != Some(false) {
+            tracing::warn!(
+                "this generator reaches no majority of the generators, so it writes no samples; if the others are \
+                 gone for good, run `spanmillctl ring forget` for them"
+            );
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The files `roster.json` and `votes.json`. See docs/formats.md.
+//!
+//! Errors are only logged. A full disk must not stop the samples of a cluster.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use durable_files::if_found;
+use homes::{Stored, Vote};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use telemetry::{LogThrottle, error_chain};
+
+use crate::homes::SETTING_LOG_INTERVAL;
+
+const ROSTER: &str = "roster.json";
+const VOTES: &str = "votes.json";
+const FORMAT: u32 = 1;
+
+/// The votes by tenant.
+pub(super) type Votes = BTreeMap<String, Vote>;
+
+/// The files of one generator.
+#[derive(Debug)]
+pub(super) struct Files {
+    directory: PathBuf,
+    instance_id: String,
+    log: LogThrottle,
+}
+
+#[derive(Serialize, Deserialize)]
+struct File<T> {
+    format: u32,
+    instance_id: String,
+    content: T,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SavedVotes {
+    memory: u64,
+    tenants: Votes,
+}
+
+impl Files {
+    pub(super) fn new(directory: &Path, instance_id: &str) -> Self {
+        Self {
+            directory: directory.to_owned(),
+            instance_id: instance_id.to_owned(),
+            log: LogThrottle::new(SETTING_LOG_INTERVAL),
+        }
+    }
+
+    pub(super) fn read_roster(&self) -> Option<Stored> {
+        self.or_log(ROSTER, self.read(ROSTER))?
+    }
+
+    pub(super) fn write_roster(&self, stored: &Stored) {
+        self.or_log(ROSTER, self.write(ROSTER, stored));
+    }
+
+    pub(super) fn remove_roster(&self) {
+        self.or_log(
+            ROSTER,
+            durable_files::remove_file(&self.directory.join(ROSTER)),
+        );
+    }
+
+    /// Returns the memory and the votes of the previous process, if that stopped as planned.
+    pub(super) fn read_votes(&self) -> Option<(u64, Votes)> {
+        let SavedVotes { memory, tenants } = self.or_log(VOTES, self.read(VOTES))??;
+        Some((memory, tenants))
+    }
+
+    pub(super) fn write_votes(&self, memory: u64, tenants: Votes) {
+        self.or_log(VOTES, self.write(VOTES, SavedVotes { memory, tenants }));
+    }
+
+    pub(super) fn remove_votes(&self) {
+        self.or_log(
+            VOTES,
+            durable_files::remove_file(&self.directory.join(VOTES)),
+        );
+    }
+
+    /// Returns `None` if there is no file, or that of a node with another id.
+    fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
+        let Some(bytes) = if_found(fs::read(self.directory.join(name)))? else {
+            return Ok(None);
+        };
+        let file: File<T> = serde_json::from_slice(&bytes)?;
+        if file.format != FORMAT {
+            return Err(io::Error::other(format!(
+                "it has the unknown format {}",
+                file.format
+            )));
+        }
+        Ok((file.instance_id == self.instance_id).then_some(file.content))
+    }
+
+    fn write(&self, name: &str, content: impl Serialize) -> io::Result<()> {
+        let file = File {
+            format: FORMAT,
+            instance_id: self.instance_id.clone(),
+            content,
+        };
+        durable_files::replace(&self.directory, name, &serde_json::to_vec(&file)?)
+    }
+
+    fn or_log<T>(&self, name: &str, result: io::Result<T>) -> Option<T> {
+        if let Err(error) = &result
+            && self.log.admit().is_some()
+        {
+            tracing::error!(
+                path = %self.directory.join(name).display(),
+                error = %error_chain(error),
+                "cannot use a file with the votes of this generator, continuing without it; check the disk, or a \
+                 restart can reset counters"
+            );
+        }
+        result.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_version_of_the_files_is_read_whole_but_only_by_its_generator() {
+        for (format, name) in [("roster", ROSTER), ("votes", VOTES)] {
+            let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), format);
+            let versions = format.kept().unwrap();
+            assert!(!versions.is_empty());
+            for (_, kept) in versions {
+                let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+                fs::write(from.path().join(name), kept).unwrap();
+                let [read, written] =
+                    [&from, &to].map(|directory| Files::new(directory.path(), "g-1"));
+                read.read_roster()
+                    .inspect(|stored| written.write_roster(stored));
+                if let Some((memory, votes)) = read.read_votes() {
+                    written.write_votes(memory, votes);
+                }
+                format
+                    .check(FORMAT.into(), &fs::read(to.path().join(name)).unwrap())
+                    .unwrap();
+                let other = Files::new(from.path(), "g-2");
+                assert_eq!((other.read_roster(), other.read_votes()), (None, None));
+            }
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Converts between the types of the state machine and the messages of `homes.proto`.
+//!
+//! The body of a state is an encoded [`TenantState`] without the fields that the state machine reads.
+
+use bytes::Bytes;
+use homes::{
+    Answer, Counts, Increments, Kind, Mark, Outcome, Request, Saved, State, Tenure, Version,
+};
+use model::TenantId;
+use prost::Message as _;
+use proto::cluster::home_request::Kind as WireKind;
+use proto::cluster::{
+    self, HomeAnswer, HomeOutcome, HomeRequest, SavedHome, SavedTenure, StateVersion, TenantState,
+};
+use telemetry::Expected as _;
+
+pub(super) fn request(tenant: &TenantId, source: &str, request: Request) -> HomeRequest {
+    let mut term = 0;
+    let kind = match request.kind {
+        Kind::Probe => WireKind::Probe(true),
+        Kind::Claim(claimed) => WireKind::Claim(claimed),
+        Kind::Copy(copy) => WireKind::Copy(state(copy)),
+        Kind::Mark(announced) => WireKind::Mark(mark(announced)),
+        Kind::Forget(before) => WireKind::Forget(version(before)),
+        Kind::Increments(counts) => WireKind::Increments(increments(source, counts)),
+        Kind::Relay(counts) => WireKind::Relay(increments(source, counts)),
+        Kind::Invite(known) => {
+            term = known;
+            WireKind::Invite(true)
+        }
+    };
+    HomeRequest {
+        tenant: tenant.to_string(),
+        epoch: request.epoch,
+        lacks_processors: request.lacks_processors,
+        term,
+        kind: Some(kind),
+    }
+}
+
+pub(super) fn read_request(request: HomeRequest) -> Option<Request> {
+    let kind = match request.kind? {
+        WireKind::Probe(_) => Kind::Probe,
+        WireKind::Claim(term) => Kind::Claim(term),
+        WireKind::Copy(state) => Kind::Copy(read_state(state)),
+        WireKind::Mark(state) => Kind::Mark(read_state(state).mark),
+        WireKind::Forget(version) => Kind::Forget(read_version(version)),
+        WireKind::Increments(counts) => Kind::Increments(read_increments(counts)),
+        WireKind::Relay(counts) => Kind::Relay(read_increments(counts)),
+        WireKind::Invite(_) => Kind::Invite(request.term),
+    };
+    Some(Request {
+        epoch: request.epoch,
+        lacks_processors: request.lacks_processors,
+        kind,
+    })
+}
+
+pub(super) fn answer(answer: Answer) -> HomeAnswer {
+    let outcome = match answer.outcome {
+        Outcome::Unavailable | Outcome::Unsent => HomeOutcome::Unavailable,
+        Outcome::Accepted => HomeOutcome::Accepted,
+        Outcome::Rejected => HomeOutcome::Rejected,
+        Outcome::Occupied => HomeOutcome::Occupied,
+    };
+    HomeAnswer {
+        outcome: outcome.into(),
+        memory: answer.memory,
+        term: answer.term,
+        home: answer.home.unwrap_or_default(),
+        published: answer.published.map(version),
+        ancestry: answer.ancestry.into_iter().flatten().map(version).collect(),
+        mark: Some(mark(answer.mark)),
+        state: answer.state.map(state),
+        horizon_ms: answer.horizon_ms,
+        ..HomeAnswer::default()
+    }
+}
+
+pub(super) fn read_answer(answer: HomeAnswer) -> Answer {
+    Answer {
+        outcome: match answer.outcome() {
+            HomeOutcome::Unavailable => Outcome::Unavailable,
+            HomeOutcome::Accepted => Outcome::Accepted,
+            HomeOutcome::Rejected => Outcome::Rejected,
+            HomeOutcome::Occupied => Outcome::Occupied,
+        },
+        memory: answer.memory,
+        term: answer.term,
+        home: Some(answer.home).filter(|home| !home.is_empty()),
+        published: answer.published.map(read_version),
+        ancestry: (answer.memory != 0)
+            .then(|| answer.ancestry.into_iter().map(read_version).collect()),
+        mark: read_state(answer.mark.unwrap_or_default()).mark,
+        state: answer.state.map(read_state),
+        horizon_ms: answer.horizon_ms,
+    }
+}
+
+/// Returns the content of the file `home`. Earlier versions need an id for all increments, from `next_id`.
+pub(super) fn saved(
+    tenant: &TenantId,
+    source: &str,
+    mut saved: Saved,
+    next_id: impl Fn() -> (u64, u64),
+) -> SavedHome {
+    let last = saved
+        .tenures
+        .last_mut()
+        .and_then(|tenure| tenure.states.pop());
+    let tenures = saved.tenures.into_iter().map(|tenure| SavedTenure {
+        states: tenure.states.into_iter().map(state).collect(),
+        shared: tenure.shared,
+        written_spans: tenure.written_spans,
+    });
+    let counts = saved.counts.into_iter().map(|mut counts| {
+        let is_unsent = counts.increments.id == (0, 0);
+        if is_unsent {
+            counts.increments.id = next_id();
+        }
+        let (sent_to, epoch) = counts.sent_to.unwrap_or_default();
+        cluster::Increments {
+            sent_to,
+            epoch,
+            is_unsent,
+            ..increments(source, counts.increments)
+        }
+    });
+    SavedHome {
+        tenant: tenant.to_string(),
+        state: last.map(state),
+        increments: counts.collect(),
+        tenures: tenures.collect(),
+    }
+}
+
+pub(super) fn read_saved(saved: SavedHome) -> Saved {
+    let tenures = saved.tenures.into_iter().map(|tenure| Tenure {
+        states: tenure.states.into_iter().map(read_state).collect(),
+        shared: tenure.shared,
+        written_spans: tenure.written_spans,
+    });
+    let mut tenures: Vec<_> = tenures.collect();
+    if let Some(last) = saved.state.map(read_state) {
+        // Earlier versions saved only the final state, which receivers may have.
+        let mut tenure = tenures.pop().unwrap_or(Tenure {
+            shared: last.mark.version.number,
+            ..Tenure::default()
+        });
+        tenure.states.push(last);
+        tenures.push(tenure);
+    }
+    let counts = saved.increments.into_iter().map(|mut counts| {
+        if counts.is_unsent {
+            (counts.incarnation, counts.sequence) = (0, 0);
+        }
+        Counts {
+            sent_to: (counts.for_memory != 0).then(|| (counts.sent_to.clone(), counts.epoch)),
+            increments: read_increments(counts),
+        }
+    });
+    Saved {
+        tenures,
+        counts: counts.collect(),
+    }
+}
+
+/// Decodes the body of a state, without copying its series.
+pub(super) fn body(body: &Bytes) -> TenantState {
+    // This process has encoded it.
+    TenantState::decode(body.clone())
+        .ok()
+        .expected()
+        .unwrap_or_default()
+}
+
+fn state(state: State) -> TenantState {
+    TenantState {
+        version: Some(version(state.mark.version)),
+        epoch: state.mark.epoch,
+        last_sample_ms: state.mark.last_sample_ms,
+        ancestry: state.ancestry.into_iter().map(version).collect(),
+        spans: state.spans,
+        ..body(&state.body)
+    }
+}
+
+fn read_state(mut state: TenantState) -> State {
+    State {
+        mark: Mark {
+            version: read_version(state.version.take().unwrap_or_default()),
+            epoch: std::mem::take(&mut state.epoch),
+            last_sample_ms: std::mem::take(&mut state.last_sample_ms),
+        },
+        ancestry: state.ancestry.drain(..).map(read_version).collect(),
+        spans: std::mem::take(&mut state.spans),
+        // A copy, so that it does not keep a message with other tenants in memory.
+        body: state.encode_to_vec().into(),
+    }
+}
+
+fn mark(mark: Mark) -> TenantState {
+    state(State {
+        mark,
+        ..State::default()
+    })
+}
+
+fn increments(source: &str, counts: Increments) -> cluster::Increments {
+    cluster::Increments {
+        source: source.to_owned(),
+        incarnation: counts.id.0,
+        sequence: counts.id.1,
+        for_memory: counts.for_memory,
+        spans: counts.spans,
+        registry: counts.body,
+        ..cluster::Increments::default()
+    }
+}
+
+fn read_increments(counts: cluster::Increments) -> Increments {
+    Increments {
+        id: (counts.incarnation, counts.sequence),
+        for_memory: counts.for_memory,
+        spans: counts.spans,
+        body: if counts.original_registry.is_empty() {
+            counts.registry
+        } else {
+            counts.original_registry
+        },
+    }
+}
+
+fn version(Version { term, number }: Version) -> StateVersion {
+    StateVersion { term, number }
+}
+
+fn read_version(StateVersion { term, number }: StateVersion) -> Version {
+    Version { term, number }
+}
