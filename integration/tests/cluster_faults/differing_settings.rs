@@ -43,10 +43,10 @@ fn missing_overrides_and_reached_limits_are_reported() -> anyhow::Result<()> {
             &[("reason", "no_processors")],
         );
         ensure!(
-            discarded > 0.0 && counted + discarded == SPANS as f64,
+            discarded == 0.0 && counted == SPANS as f64,
             "{counted} counted, {discarded} discarded"
         );
-        logs(&g2, "tenant has no processors").await?;
+        logs(&d1, "overrides lack the processors").await?;
 
         fs::write(g2.directory().join("overrides.yaml"), OVERRIDES)?;
         for node in [&g1, &g2] {

@@ -12,6 +12,7 @@
 //!    - A share that may have been applied is *in doubt*. The same generator gets the same bytes
 //!      again, and deduplicates them. Only when it is dead, or out of reach for two seconds, does
 //!      the next owner get them. Their spans are then counted as possibly duplicated.
+//!    - A generator whose settings lack the tenant's processors declines its share: [`processor_search`].
 //! 4. [`span_counts`] adds up the outcomes to the response.
 //!
 //! After an error the client sends the whole request again. [`incomplete_pushes`] knows which
@@ -23,6 +24,7 @@
 mod attempt;
 mod completed_pushes;
 mod incomplete_pushes;
+mod processor_search;
 mod share_delivery;
 mod span_counts;
 
@@ -33,7 +35,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::{Clock, ClusterSeed, Push, PushError, PushOutcome, PushSpans};
 use overrides::{Overrides, TenantConfig};
-use ring::RingView;
+use ring::{Ring, RingView};
 use server::MemoryBudget;
 use server::nodes::PushMetadata;
 use tokio::time::Instant;
@@ -58,6 +60,8 @@ pub struct ClusterPusher(Arc<Inner>);
 pub struct ClusterPusherDependencies {
     /// The view of the ring, which says which generator owns a trace.
     pub ring: RingView,
+    /// The gossip, which has digests of the generators' settings. If `None`, all have the same settings.
+    pub gossip: Option<Ring>,
     /// The seed of the hash from trace ids to ring tokens.
     pub seed: ClusterSeed,
     /// The settings of tenants, for the number of generators that each uses.

@@ -21,6 +21,7 @@ use http::request::Parts;
 use http::{HeaderMap, Response};
 use lifecycle::{Shutdown, TaskGroup};
 use model::{ClockState, ClusterSeed, Push, PushError, PushOutcome, TenantId};
+use overrides::Processor;
 use prost::Message as _;
 use proto::cluster;
 use ring::{MemberState, RingView};
@@ -315,6 +316,12 @@ impl NodePushService {
             return Some(NotApplied::Restarted);
         }
         let config = tenants.config_of(&push.tenant);
+        if metadata.needs_series && config.processors.is_empty() {
+            return Some(NotApplied::NoProcessors);
+        }
+        if metadata.needs_series && !config.processors.iter().any(Processor::makes_series) {
+            return Some(NotApplied::NoSeries);
+        }
         match ownership.check(metadata.placement, push, shard_settings(&config), now) {
             Ownership::Agreed => None,
             Ownership::Disputed => {

@@ -152,6 +152,7 @@ fn cluster_pusher(
         .cloned()
         .map(|own| LocalGenerator::new(move |metadata, request| own.push_local(metadata, request)));
     ClusterPusher::new(ClusterPusherDependencies {
+        gossip: Some(cluster.ring.clone()),
         ring: cluster.ring.view(),
         seed: cluster.seed,
         overrides: common.overrides.clone(),

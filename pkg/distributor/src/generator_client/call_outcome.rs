@@ -33,6 +33,8 @@ pub(crate) enum FailureKind {
     Rejected,
     /// This generator does not take the spans, or does not know the method.
     NotApplied,
+    /// The tenant has no processor that makes series on this generator.
+    Declined { stores_spans: bool },
     /// The generator does not accept this node's credentials.
     Unauthenticated,
     /// The call arrived after its deadline.
@@ -140,6 +142,10 @@ fn from_status(code: Code, message: &str, not_applied: Option<NotApplied>) -> Ca
             | NotApplied::Stopping
             | NotApplied::Restarted,
         ) => FailureKind::NotApplied,
+        Some(NotApplied::NoProcessors) => FailureKind::Declined {
+            stores_spans: false,
+        },
+        Some(NotApplied::NoSeries) => FailureKind::Declined { stores_spans: true },
         Some(NotApplied::Expired) => FailureKind::Expired,
         None => match code {
             Code::InvalidArgument | Code::OutOfRange | Code::ResourceExhausted => {

@@ -40,6 +40,8 @@ pub(crate) struct GeneratorMetrics {
     uncollected: UncollectedSpans,
     /// Limits the log lines about failed authentication.
     authentication_log: LogThrottle,
+    /// Limits the log lines about missing processors.
+    processors_log: LogThrottle,
 }
 
 impl GeneratorClientMetrics {
@@ -81,6 +83,7 @@ impl GeneratorClientMetrics {
             label,
             uncollected: UncollectedSpans::new(),
             authentication_log: LogThrottle::new(Duration::from_secs(60)),
+            processors_log: LogThrottle::new(Duration::from_secs(60)),
         }
     }
 }
@@ -90,6 +93,10 @@ impl GeneratorMetrics {
     pub(crate) fn count_push(&self, outcome: &CallOutcome) {
         self.pushes.inc();
         let Err(failure) = outcome else { return };
+        if matches!(failure.kind, FailureKind::Declined { .. }) {
+            // The generator works, and the tenant may have no processors on purpose.
+            return;
+        }
         self.failures.inc();
         if failure.kind == FailureKind::Unauthenticated
             && let Some(suppressed) = self.authentication_log.admit()
@@ -100,6 +107,19 @@ impl GeneratorMetrics {
                 suppressed,
                 "a generator does not accept this node's credentials, and its spans go to other \
                  generators; check that both nodes have the same node_authentication"
+            );
+        }
+    }
+
+    /// Logs that another generator has processed spans which this one declined.
+    pub(crate) fn log_missing_processors(&self, tenant: &TenantId) {
+        if let Some(suppressed) = self.processors_log.admit() {
+            tracing::warn!(
+                generator = %self.label.generator,
+                %tenant,
+                suppressed,
+                "a generator's overrides lack the processors of a tenant, so its spans go to other \
+                 generators; give all generators the same overrides"
             );
         }
     }

@@ -197,6 +197,7 @@ impl WaitingPush {
             && own.incarnation == others.incarnation
             && own.expected_incarnation == others.expected_incarnation
             && own.skip_metrics == others.skip_metrics
+            && own.needs_series == others.needs_series
             && difference < own.expires_in / 4
     }
 

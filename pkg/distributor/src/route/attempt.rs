@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::PushContext;
 use super::incomplete_pushes::{ProgressGuard, PushProgress, ShareOutcome};
+use super::processor_search::ProcessorSearch;
 use super::share_delivery::{DeliveryOutcome, ShareDelivery, alive_member};
 use super::span_counts::SpanCounts;
 use crate::recent_requests::DEDUPLICATION_PERIOD;
@@ -26,6 +27,7 @@ pub(super) struct Attempt<'a, 'p> {
     progress: &'a mut ProgressGuard<'p>,
     in_flight: FuturesUnordered<BoxFuture<'a, Finished<'a>>>,
     counts: SpanCounts,
+    search: ProcessorSearch,
     /// The memory that copied resources and scopes of shares take of the budget.
     memory: Vec<MemoryReservation>,
 }
@@ -47,6 +49,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             progress,
             in_flight: FuturesUnordered::new(),
             counts: SpanCounts::default(),
+            search: ProcessorSearch::new(context.dependencies.gossip.as_ref()),
             memory: Vec::new(),
         }
     }
@@ -81,15 +84,20 @@ impl<'a, 'p> Attempt<'a, 'p> {
             home: &context.settings.home_generator,
         };
         let mut shard = dependencies.ring.shard_of(tenant, settings);
-        let skipped = indexes_in(shard.placement(), excluded);
+        let declined = indexes_in(shard.placement(), self.search.skipped());
+        let mut skipped = indexes_in(shard.placement(), excluded.iter());
+        skipped.extend(&declined);
         if !skipped.is_empty() {
             shard = shard.without(&skipped);
         }
         let tokens = TraceTokens::new(dependencies.seed, tenant);
         let mut owner_of_all = shard.only_member();
-        let home = owner_of_all
-            .filter(|_| skipped.is_empty())
-            .or_else(|| shard.homes().first().copied());
+        let home = owner_of_all.filter(|_| skipped.is_empty()).or_else(|| {
+            shard
+                .homes()
+                .into_iter()
+                .find(|home| !declined.contains(home))
+        });
         let plan = SplitPlan::new(request, |trace_id| {
             let owner = owner_of_all.or_else(|| shard.owner(tokens.of(trace_id)));
             if shard.takes_any_span() {
@@ -197,7 +205,8 @@ impl<'a, 'p> Attempt<'a, 'p> {
     }
 
     /// Starts a delivery. Its share is in doubt until it ends.
-    fn start(&mut self, delivery: ShareDelivery<'a>, excluded: &[Member]) {
+    fn start(&mut self, mut delivery: ShareDelivery<'a>, excluded: &[Member]) {
+        delivery.needs_series = self.search.may_decline(&delivery.owner);
         let in_doubt = ShareOutcome::InDoubt {
             owner: Arc::clone(&delivery.owner.id),
             incarnation: delivery.owner.incarnation,
@@ -222,6 +231,24 @@ impl<'a, 'p> Attempt<'a, 'p> {
             DeliveryOutcome::Applied(outcome) => {
                 self.counts.add_applied(spans, &outcome);
                 self.progress.update(index, Some(outcome));
+                if let Some(declined) = self.search.skipped().next() {
+                    let client = self.context.dependencies.clients.client(declined);
+                    client
+                        .metrics
+                        .log_missing_processors(&self.context.push.tenant);
+                }
+            }
+            DeliveryOutcome::Declined {
+                reason,
+                stores_spans,
+            } => {
+                self.counts.last_reason = reason;
+                self.progress.update(index, None);
+                self.search
+                    .record_decline(&finished.delivery.owner, stores_spans);
+                if let Err(error) = self.route(&finished.delivery.request, &finished.excluded) {
+                    self.counts.add_rejected(spans, error.to_string());
+                }
             }
             DeliveryOutcome::Rejected { reason } => {
                 self.counts.add_rejected(spans, reason);
@@ -256,10 +283,13 @@ impl<'a, 'p> Attempt<'a, 'p> {
 }
 
 /// Returns the indexes of those of `members` that are in a placement and have not restarted.
-fn indexes_in(placement: &Placement, members: &[Member]) -> Vec<MemberIndex> {
+fn indexes_in<'a>(
+    placement: &Placement,
+    members: impl Iterator<Item = &'a Member>,
+) -> Vec<MemberIndex> {
     let index_of = |member: &Member| {
         let index = placement.index_of(&member.id)?;
         (placement.member(index)?.incarnation == member.incarnation).then_some(index)
     };
-    members.iter().filter_map(index_of).collect()
+    members.filter_map(index_of).collect()
 }

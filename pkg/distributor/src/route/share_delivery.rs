@@ -50,6 +50,8 @@ pub(super) struct ShareDelivery<'a> {
     /// When an earlier push of the same bytes sent this share to the owner, which may have applied
     /// it.
     pub(super) in_doubt_since: Option<Instant>,
+    /// Whether the owner has to decline the share if it would make no series of it.
+    pub(super) needs_series: bool,
 }
 
 /// How the delivery of a share ended.
@@ -65,6 +67,8 @@ pub(super) enum DeliveryOutcome {
         /// Whether the owner may have applied it, and is dead or out of reach.
         is_in_doubt: bool,
     },
+    /// The owner has not applied it, because it would make no series of it.
+    Declined { reason: String, stores_spans: bool },
     /// The time is up, or the owner is overloaded.
     Failed {
         reason: String,
@@ -89,6 +93,7 @@ impl<'a> ShareDelivery<'a> {
             spans: share.spans,
             other_home: None,
             in_doubt_since: None,
+            needs_series: false,
         }
     }
 
@@ -129,7 +134,14 @@ impl<'a> ShareDelivery<'a> {
                     dependencies.clients.advance_clock_epoch(clock);
                     continue;
                 }
+                FailureKind::Declined { stores_spans } if self.needs_series => {
+                    return DeliveryOutcome::Declined {
+                        reason,
+                        stores_spans,
+                    };
+                }
                 FailureKind::NotSent
+                | FailureKind::Declined { .. }
                 | FailureKind::NotApplied
                 | FailureKind::Unauthenticated
                 | FailureKind::Expired => {
@@ -260,6 +272,7 @@ impl<'a> ShareDelivery<'a> {
             // the owner has restarted.
             expected_incarnation: is_in_doubt.then_some(self.owner.incarnation),
             skip_metrics: self.context.push.skip_metrics,
+            needs_series: self.needs_series,
         }
     }
 

@@ -321,6 +321,7 @@ impl Cluster {
             LocalGenerator::new(move |metadata, request| pushes.push_local(metadata, request))
         });
         let pusher = ClusterPusher::new(ClusterPusherDependencies {
+            gossip: None,
             ring: ring.clone(),
             seed: seed(),
             overrides: tenants.clone(),

@@ -130,6 +130,7 @@ impl Node {
             GeneratorClientMetrics::register(&mut registry),
         );
         let dependencies = ClusterPusherDependencies {
+            gossip: None,
             ring: gossip.view(*number),
             seed: cluster_seed(),
             overrides: overrides.clone(),

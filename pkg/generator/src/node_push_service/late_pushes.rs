@@ -118,6 +118,7 @@ mod tests {
             placement: 0,
             expected_incarnation: None,
             skip_metrics: false,
+            needs_series: false,
         }
     }
 

@@ -182,6 +182,7 @@ fn metadata(placement: u64, sent_at: Duration) -> PushMetadata {
         placement,
         expected_incarnation: None,
         skip_metrics: false,
+        needs_series: false,
     }
 }
 

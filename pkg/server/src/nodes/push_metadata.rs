@@ -45,6 +45,7 @@ const EXPIRES_IN: HeaderName = HeaderName::from_static("spanmill-expires-in");
 const PLACEMENT: HeaderName = HeaderName::from_static("spanmill-placement");
 const EXPECTED_INCARNATION: HeaderName = HeaderName::from_static("spanmill-meant-for");
 const SKIP_METRICS: HeaderName = HeaderName::from_static("spanmill-skip-metrics");
+const NEEDS_SERIES: HeaderName = HeaderName::from_static("spanmill-needs-series");
 
 /// The metadata of a push.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +69,9 @@ pub struct PushMetadata {
     pub expected_incarnation: Option<u64>,
     /// Whether the client asked for no metrics from these spans.
     pub skip_metrics: bool,
+    /// Whether the generator has to reject the push if the tenant has no processor that makes series there. Set if
+    /// other generators have other settings.
+    pub needs_series: bool,
 }
 
 /// Why a generator has not applied a push. The distributor may send it again, or to another
@@ -96,6 +100,10 @@ pub enum NotApplied {
     /// push, because it would create the tenant again.
     #[strum(serialize = "tenant_leaves")]
     TenantDeleted,
+    /// The push [needs series](PushMetadata::needs_series), but the tenant has no processors on this generator.
+    NoProcessors,
+    /// The push needs series, but this generator would only store the spans.
+    NoSeries,
 }
 
 /// The metadata of a push are invalid. Distributors do not send such metadata.
@@ -133,6 +141,9 @@ impl PushMetadata {
         if self.skip_metrics {
             headers.insert(SKIP_METRICS, HeaderValue::from_static("true"));
         }
+        if self.needs_series {
+            headers.insert(NEEDS_SERIES, HeaderValue::from_static("true"));
+        }
         Ok(())
     }
 
@@ -158,6 +169,7 @@ impl PushMetadata {
                 false => None,
             },
             skip_metrics: headers.contains_key(SKIP_METRICS),
+            needs_series: headers.contains_key(NEEDS_SERIES),
         })
     }
 }
@@ -174,6 +186,8 @@ impl NotApplied {
             Self::Restarted => "the generator has restarted",
             Self::Overloaded => "the generator is short of memory",
             Self::TenantDeleted => "the tenant is being deleted",
+            Self::NoProcessors => "the generator's overrides give the tenant no processors",
+            Self::NoSeries => "the generator's overrides give the tenant no series",
         };
         let mut status = Status::unavailable(sentence);
         let value = HeaderValue::from_static(self.into());
@@ -223,6 +237,7 @@ mod tests {
             placement: 7,
             expected_incarnation: None,
             skip_metrics: true,
+            needs_series: false,
         }
     }
 
@@ -234,6 +249,7 @@ mod tests {
         let counted = PushMetadata {
             expected_incarnation: Some(3),
             skip_metrics: false,
+            needs_series: true,
             ..metadata()
         };
         let mut headers = HeaderMap::new();
@@ -297,6 +313,8 @@ mod tests {
             (NotApplied::Restarted, "begun_anew"),
             (NotApplied::Overloaded, "overloaded"),
             (NotApplied::TenantDeleted, "tenant_leaves"),
+            (NotApplied::NoProcessors, "no_processors"),
+            (NotApplied::NoSeries, "no_series"),
         ] {
             let status = reason.grpc_status();
             let headers = status.into_http::<String>().into_parts().0.headers;
