@@ -1,5 +1,4 @@
-//! Imports undelivered samples from a generator without homes that is removed from the cluster during an
-//! upgrade (`spanmill.v1.Generator/TakeSamples`).
+//! Imports undelivered samples from a generator that stops (`spanmill.v1.Generator/TakeSamples`).
 //!
 //! Each call carries one chunk. The response is sent when the chunk is on disk, or when it is
 //! rejected as a whole. A successful response has no fields. The status code of a rejection tells

@@ -11,7 +11,7 @@
 //! | `encode` | makes requests of them in 1.0, 2.0 or OTLP, with relabelling | `RowEncoder`, `Request` |
 //! | `client` | makes one HTTP request with credentials, and interprets the response | `Client`, [`response::Attempt`] |
 //!
-//! Beside this path, `handover` imports samples from generators of a version without homes, and
+//! Beside this path, `handover` moves undelivered samples from a generator that stops to another, and
 //! [`inspect`] reads a spool for `spanmillctl`.
 //!
 //! A tenant's settings arrive as [`TenantDestinations`]; `overrides` defines them. Its limits on
@@ -36,8 +36,8 @@ pub use error::StartError;
 pub use handover::ChunkError;
 pub use metrics::{DropReason, RemoteWriteMetrics};
 pub use remote_write::{
-    Append, DestinationStatus, ImportError, ImportedSamples, RemoteWrite, TenantStatus,
-    TenantWriter,
+    Append, DestinationStatus, ImportError, ImportedSamples, RemoteWrite, SampleExport,
+    TenantStatus, TenantWriter,
 };
 pub use sender::destination::check_endpoint;
 pub use spool::{Fsync, SpoolConfig};

@@ -149,7 +149,7 @@ impl RemoteWriteMetrics {
             ),
             _samples_handed_over: registry.add(
                 "samples_handed_over",
-                "Has no series: only versions without homes hand samples over to another generator",
+                "Has no series: a generator hands samples over only when it stops, and logs their number",
             ),
             samples_taken_over: registry.add(
                 "samples_taken_over",

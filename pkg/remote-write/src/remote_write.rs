@@ -1,5 +1,6 @@
 //! The handle to remote write: starts and stops the scheduler, and keeps the state of all tenants.
 
+mod export;
 mod import;
 mod removal;
 mod status;
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 use telemetry::LogThrottle;
 use tokio::time::{Instant, sleep};
 
+pub use self::export::SampleExport;
 pub use self::import::{ImportError, ImportedSamples};
 pub use self::status::{DestinationStatus, TenantStatus};
 pub use self::writer::{Append, TenantWriter};
@@ -169,8 +171,11 @@ impl RemoteWrite {
                 |queue: Arc<Queue>| queue.pending() > 0 && !queue.is_failing(FLUSH_FAILURES);
             // `any` stops at the first queue that can still be drained.
             if checked_at >= end || !{ queues }.any(can_drain) {
-                let queues = shared.all().into_iter().flat_map(|tenant| tenant.queues());
-                return queues.map(|queue| queue.pending()).sum();
+                return shared
+                    .all()
+                    .iter()
+                    .map(|tenant| tenant.pending_samples())
+                    .sum();
             }
             // A check takes longer with more tenants, so the pause grows with its duration.
             let pause = checked_at.elapsed().saturating_mul(10);

@@ -15,6 +15,7 @@ use tonic::Status;
 
 use super::Cluster;
 use super::node_channels::NodeChannels;
+use super::sample_handover::SampleHandover;
 use crate::node_rpc::routes_for_nodes;
 use crate::shutdown_group::ShutdownGroup;
 
@@ -144,8 +145,10 @@ impl HomeCalls {
             self.homes.stop_waiting_for_delivery();
             sleep(for_moves).await;
         };
+        let samples = SampleHandover::new(&self.homes, &self.cluster, remote_write);
         tokio::select! {
             () = moved => {}
+            () = samples.run(for_delivery) => {}
             () = too_late => {
                 let tenants = left().await;
                 tracing::warn!(tenants, "other generators have not taken all tenants in time; they continue from their copies");

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use server::grpc::BytesCodec;
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Request, Status};
+use tonic::{IntoRequest, Status};
 
 use super::Cluster;
 use crate::node_rpc::{NodeMethod, read, write};
@@ -86,10 +86,10 @@ impl Cluster {
         &self,
         channel: Channel,
         path: &'static str,
-        message: Bytes,
+        message: impl IntoRequest<Bytes>,
         max_response_bytes: usize,
     ) -> Result<Bytes, Status> {
-        let mut request = Request::new(message);
+        let mut request = message.into_request();
         let headers = request.metadata_mut().as_mut();
         headers.extend(self.clients.authentication_headers());
         let mut client =

@@ -344,7 +344,7 @@ async fn downscaled_generator_leaves_no_data_when_its_receiver_never_responds() 
     let plan = |id, join: &[&Process], more| {
         let mut plan = node("all", id, join);
         plan.generator = format!("storage: {{remote_write: [{{url: '{url}'}}]{more}}}");
-        plan.more = "shutdown_deadline: 9s".to_owned();
+        plan.more = "shutdown_deadline: 30s".to_owned();
         plan.text()
     };
     let goes = start(&data[0], &plan("a", &[], "")).await;

@@ -8,8 +8,8 @@ use binary_fields::{Fields, put_bytes, put_varint};
 
 use crate::spool::checked_file;
 
-pub(super) const EXPORTED_MAGIC: [u8; 8] = *b"spangave";
-pub(super) const EXPORTED_FILE: &str = "handed-over";
+const EXPORTED_MAGIC: [u8; 8] = *b"spangave";
+const EXPORTED_FILE: &str = "handed-over";
 
 const MAGIC: [u8; 8] = *b"spantook";
 const FILE: &str = "taken-over";
@@ -47,6 +47,19 @@ pub(crate) fn exported_position(directory: &Path) -> Option<u64> {
     let mut fields = Fields::new(&payload);
     let _generation = fields.u64().ok()?;
     fields.u64().ok()
+}
+
+/// Saves the position up to which samples of a generation of the spool have been exported, as versions without homes do.
+#[cfg(test)]
+pub(crate) fn write_exported_position(directory: &Path, generation: u64, position: u64) {
+    let payload = [generation, position].map(u64::to_le_bytes).concat();
+    checked_file::write(
+        &directory.join(EXPORTED_FILE),
+        &EXPORTED_MAGIC,
+        &payload,
+        true,
+    )
+    .unwrap();
 }
 
 impl ImportedPositions {

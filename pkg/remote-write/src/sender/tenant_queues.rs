@@ -4,6 +4,8 @@
 //! matched with the configured destinations by keys, and an unmatched one continues with a
 //! destination that is new.
 
+mod exporting;
+
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
@@ -42,7 +44,7 @@ pub(crate) struct TenantQueues {
 struct State {
     queues: Vec<Arc<Queue>>,
     /// The progress of destinations without a queue, by their keys: their cursors were found at
-    /// the start and no destination is configured yet, or their settings cannot be used.
+    /// the start and no destination is configured yet, their settings cannot be used, or the samples are handed over.
     parked: Vec<(u64, Progress)>,
     /// The configured destinations.
     wanted: TenantDestinations,
@@ -51,6 +53,10 @@ struct State {
     /// Whether the settings of a configured destination cannot be used for now. Its queue may
     /// still send to the previous destination.
     has_unusable: bool,
+    /// Whether this node sends nothing, because it hands the samples over to another one.
+    is_exporting: bool,
+    /// Whether that node has confirmed any.
+    has_exported: bool,
 }
 
 /// A destination from before a change of the settings.
@@ -132,7 +138,19 @@ impl TenantQueues {
     /// Returns whether no samples are pending.
     pub(crate) fn is_delivered(&self) -> bool {
         let state = self.state.read();
-        state.queues.iter().all(|queue| queue.pending() == 0) && state.parked.is_empty()
+        let is_exported = |(_, parked): &(u64, Progress)| {
+            state.is_exporting && parked.pending(self.spool.extent().end) == 0
+        };
+        state.queues.iter().all(|queue| queue.pending() == 0)
+            && state.parked.iter().all(is_exported)
+    }
+
+    /// Returns how many samples wait for a queue or for a hand-over, summed over the destinations.
+    pub(crate) fn pending_samples(&self) -> u64 {
+        if self.state.read().is_exporting {
+            return self.unsent_samples();
+        }
+        self.queues().iter().map(|queue| queue.pending()).sum()
     }
 
     /// Returns whether no samples were pending at the previous call, which is that of the last
@@ -211,7 +229,7 @@ impl TenantQueues {
                 tenant = %self.id(),
                 path = %path.display(),
                 error = %telemetry::error_chain(&error),
-                "cannot save the cursor of a destination whose settings cannot be used"
+                "cannot save the cursor of a destination; after a restart, samples may be sent again"
             );
         }
     }
@@ -277,6 +295,10 @@ impl TenantQueues {
         destinations: &Destinations,
     ) {
         let mut state = self.state.write();
+        if state.is_exporting {
+            state.wanted = wanted.clone();
+            return;
+        }
         let has_any = !wanted.endpoints.is_empty();
         let is_first = has_any && !mem::replace(&mut state.had_destinations, true);
         state.has_unusable = false;

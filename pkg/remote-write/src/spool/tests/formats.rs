@@ -7,8 +7,7 @@ use fixtures::Format;
 
 use super::*;
 use crate::handover::chunk::{Chunk, ChunkError};
-use crate::handover::positions::{ImportedPositions, exported_position};
-use crate::handover::test_source::write_exported_position;
+use crate::handover::positions::{ImportedPositions, exported_position, write_exported_position};
 use crate::spool::cursor::{Cursor, Found};
 use crate::spool::{cursor, segment};
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::handover::chunk::{Chunk, ChunkError, Origin};
-use crate::handover::test_source::{Exporter, Undelivered, encode};
+use crate::handover::export::{Exporter, Undelivered, encode};
 use crate::sender::progress::Progress;
 
 /// Returns the chunks of a node that has sent nothing after a position.

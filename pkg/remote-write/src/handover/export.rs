@@ -1,21 +1,17 @@
-//! The source of a hand-over, for tests of the target. It writes the undelivered samples of a spool as the records
-//! of chunks, as versions without homes do.
+//! The source of a hand-over: writes the undelivered samples of a spool as the records of chunks.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 use binary_fields::{put_bytes, put_varint};
 
 use super::chunk::{MAGIC, Origin, VERSION};
-use super::positions::{EXPORTED_FILE, EXPORTED_MAGIC};
 use crate::sender::progress::Progress;
-use crate::sender::queue::Queue;
+use crate::spool::TenantSpool;
 use crate::spool::definitions::DefinedLabelSet;
 use crate::spool::row_encoding::Values;
 use crate::spool::sample_records::{RecordHead, SamplesWriter};
 use crate::spool::tailer::{Next, NextRecord, Tailer};
-use crate::spool::{TenantSpool, checked_file};
 
 /// The size in bytes at which a chunk is closed. With the row that exceeds it, a chunk is smaller
 /// than a mebibyte, unless that row is very long.
@@ -39,18 +35,6 @@ pub(crate) fn encode(origin: &Origin, records: &[u8]) -> bytes::Bytes {
     chunk.into()
 }
 
-/// Saves the position up to which samples of a generation of the spool have been exported.
-pub(crate) fn write_exported_position(directory: &Path, generation: u64, position: u64) {
-    let payload = [generation, position].map(u64::to_le_bytes).concat();
-    checked_file::write(
-        &directory.join(EXPORTED_FILE),
-        &EXPORTED_MAGIC,
-        &payload,
-        true,
-    )
-    .unwrap();
-}
-
 /// The undelivered samples of one destination. Nothing of it is in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Undelivered {
@@ -72,13 +56,6 @@ impl Undelivered {
         }
     }
 
-    /// Returns the undelivered samples of a queue, those in memory included.
-    pub(crate) fn of_queue(queue: &Queue) -> Self {
-        queue.discard_batches();
-        queue.skip_removed();
-        Self::of(queue.key, &queue.progress())
-    }
-
     /// Returns whether the destination needs the row at a position, whose label set has this hash.
     fn needs(&self, position: u64, hash: u32) -> bool {
         let shard = hash as usize % self.shard_positions.len().max(1);
@@ -87,7 +64,7 @@ impl Undelivered {
     }
 }
 
-/// Reads the undelivered samples of a tenant. Nothing may be appended any more.
+/// Reads the undelivered samples of a tenant.
 #[derive(Debug)]
 pub(crate) struct Exporter {
     tailer: Tailer,
@@ -177,9 +154,10 @@ impl Exporter {
             if is_wanted {
                 part.begin_row(begin, head);
             }
-            let samples = match is_wanted {
-                true => rows.read(row, &mut self.values, &mut part.writer),
-                false => rows.skip(row, &mut self.values),
+            let samples = if is_wanted {
+                rows.read(row, &mut self.values, &mut part.writer)
+            } else {
+                rows.skip(row, &mut self.values)
             };
             // Rows have no length prefix, so the rows after a malformed one cannot be located.
             let Some(samples) = samples else {

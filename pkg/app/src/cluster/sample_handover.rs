@@ -1,0 +1,159 @@
+//! Sends the undelivered samples of a generator that stops to the next home of each tenant.
+//!
+//! A tenant moves only when its spool is empty. So the next home has the old samples before it writes new ones, and
+//! receivers get all of them in order.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt as _};
+use generator::{Homes, TAKE_SAMPLES};
+use model::TenantId;
+use remote_write::RemoteWrite;
+use ring::{Member, placement_hash};
+use server::tenancy::TENANT_HEADER;
+use telemetry::{Expected as _, LogThrottle};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tonic::{Request, Status};
+
+use super::Cluster;
+use super::node_channels::NodeChannels;
+
+/// How long the ring must not have changed. A generator that has just started takes more tenants every second, and
+/// must get their samples, too. Healthy receivers empty the spool in this time.
+const STABLE_TIME: Duration = Duration::from_millis(1_500);
+
+/// How often the spool is checked. Collections continue until a tenant has moved.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The number of tenants that are sent at the same time: as many as one generator imports.
+const CONCURRENT_TENANTS: usize = 16;
+
+/// The timeout for one chunk of up to a mebibyte.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The maximum size of a response. It has no fields yet.
+const MAX_RESPONSE_BYTES: usize = 1 << 10;
+
+/// The minimum time between two log messages about failures.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The hand-over of all tenants' samples. Logs their number when it is dropped.
+#[derive(Debug)]
+pub(super) struct SampleHandover<'a> {
+    homes: &'a Homes,
+    cluster: &'a Cluster,
+    remote_write: &'a RemoteWrite,
+    channels: NodeChannels,
+    samples: AtomicU64,
+    failure_log: LogThrottle,
+}
+
+impl<'a> SampleHandover<'a> {
+    pub(super) fn new(
+        homes: &'a Homes,
+        cluster: &'a Cluster,
+        remote_write: &'a RemoteWrite,
+    ) -> Self {
+        Self {
+            homes,
+            cluster,
+            remote_write,
+            channels: NodeChannels::default(),
+            samples: AtomicU64::new(0),
+            failure_log: LogThrottle::new(LOG_INTERVAL),
+        }
+    }
+
+    /// Sends samples until it is canceled. Tenants wait `for_delivery` at most before they move.
+    ///
+    /// Cancel-safe: unconfirmed samples stay in the spool.
+    pub(super) async fn run(&self, for_delivery: Duration) {
+        // If the ring keeps changing, most tenants still get the home that they should have now.
+        let _ = timeout(for_delivery / 2, self.until_ring_is_stable()).await;
+        loop {
+            let send = |tenant| async move {
+                if let Err(status) = self.send_tenant(&tenant).await
+                    && let Some(suppressed) = self.failure_log.admit()
+                {
+                    let error = status.message();
+                    tracing::warn!(%tenant, error, suppressed, "cannot send undelivered samples to the next home, will retry");
+                }
+            };
+            let tenants = stream::iter(self.remote_write.undelivered_tenants());
+            tenants.for_each_concurrent(CONCURRENT_TENANTS, send).await;
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn until_ring_is_stable(&self) {
+        let ring = self.cluster.ring.view();
+        loop {
+            let before = placement_hash(&ring.placement());
+            let changed = ring.until(|placement| placement_hash(placement) != before);
+            if timeout(STABLE_TIME, changed).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn send_tenant(&self, tenant: &TenantId) -> Result<(), Status> {
+        if self.successor_of(tenant).await.is_none() {
+            return Ok(());
+        }
+        let own = self.cluster.ring.identity();
+        let Some(mut export) = self
+            .remote_write
+            .export(tenant, &own.id, own.incarnation)
+            .await
+        else {
+            return Ok(());
+        };
+        // This ends if the tenant moves without its samples. The next home cannot deliver them in order any more.
+        while let Some(successor) = self.successor_of(tenant).await {
+            let read = spawn_blocking(move || (export.next_chunk(), export)).await;
+            let (chunk, returned) = read.map_err(|error| Status::internal(error.to_string()))?;
+            export = returned;
+            let Some(chunk) = chunk? else { break };
+            self.send_chunk(&successor, tenant, chunk).await?;
+            self.samples
+                .fetch_add(export.confirm_chunk(), Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    async fn successor_of(&self, tenant: &TenantId) -> Option<Member> {
+        let (homes, tenant) = (self.homes.clone(), tenant.clone());
+        let successor = spawn_blocking(move || homes.successor_of(&tenant, Instant::now()));
+        successor.await.ok().flatten()
+    }
+
+    async fn send_chunk(&self, to: &Member, tenant: &TenantId, chunk: Bytes) -> Result<(), Status> {
+        let mut request = Request::new(chunk);
+        if let Some(tenant) = tenant.as_str().parse().ok().expected() {
+            request.metadata_mut().insert(TENANT_HEADER, tenant);
+        }
+        let channel = self.channels.get(self.cluster, to);
+        let call = self
+            .cluster
+            .unary(channel, TAKE_SAMPLES, request, MAX_RESPONSE_BYTES);
+        let Ok(response) = timeout(CALL_TIMEOUT, call).await else {
+            self.channels.discard(to);
+            return Err(Status::deadline_exceeded(format!(
+                "{} does not respond",
+                to.id
+            )));
+        };
+        response.map(drop)
+    }
+}
+
+impl Drop for SampleHandover<'_> {
+    fn drop(&mut self) {
+        if let samples @ 1.. = *self.samples.get_mut() {
+            tracing::info!(samples, "handed undelivered samples over to the next homes");
+        }
+    }
+}
