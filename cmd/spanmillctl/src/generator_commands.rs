@@ -8,9 +8,9 @@ use crate::api_client::ApiClient;
 
 /// Prepares a generator for removal from the cluster
 ///
-/// At its next stop, the generator moves its tenants to other generators and keeps no data.
-/// Their series continue. The setting survives restarts. It ends with that stop, or with
-/// --cancel.
+/// At its next stop, the generator moves its tenants and their undelivered samples to other
+/// generators. Their series continue. Its log then says whether data is left on its disk, and what
+/// to do. The setting survives restarts. It ends with a stop that leaves no data, or with --cancel.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct PrepareDownscale {
     #[command(flatten)]
@@ -49,7 +49,9 @@ impl PrepareDownscale {
         let url = &self.flag.url;
         Ok(
             match self.flag.send("/generator/prepare-downscale").await? {
-                true => format!("the next stop of {url} removes it from the cluster\n"),
+                true => format!(
+                    "the next stop of {url} removes it from the cluster; its log then says whether data is left\n"
+                ),
                 false => format!("the next stop of {url} is a normal stop\n"),
             },
         )
@@ -128,7 +130,9 @@ mod tests {
             assert_eq!(request.join().unwrap(), line);
         }
         let (url, request) = generator("set\n");
-        let want = format!("the next stop of {url} removes it from the cluster\n");
+        let want = format!(
+            "the next stop of {url} removes it from the cluster; its log then says whether data is left\n"
+        );
         let (cancel, show) = (false, false);
         let flag = Flag { cancel, show, url };
         let text = PrepareDownscale { flag }.run().await.unwrap();

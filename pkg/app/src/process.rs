@@ -1,16 +1,15 @@
 //! The running process and its graceful shutdown.
 
-use std::io;
+mod removal;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use block_storage::BlockStorage;
-use remote_write::RemoteWrite;
-use ring::Node;
+use overrides::user_configurable::store_config::StoreConfig;
 use telemetry::error_chain;
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, EdgeRebalancer, HomeCalls, record_planned_stop};
@@ -20,6 +19,7 @@ use crate::operator_commands::OperatorCommands;
 use crate::ports::OpenListener;
 use crate::readiness::{Readiness, Stage};
 use crate::shutdown_group::ShutdownGroup;
+use crate::tenant_deletion::TenantDeletionService;
 
 /// All components of the running process.
 #[derive(Debug)]
@@ -38,6 +38,7 @@ pub(crate) struct Process {
     pub(crate) edge_rebalancer: Option<EdgeRebalancer>,
     /// `None` without other generators.
     pub(crate) operator_commands: Option<OperatorCommands>,
+    pub(crate) tenant_deletion: TenantDeletionService,
     /// Listeners that accept spans.
     pub(crate) intake: ShutdownGroup,
     /// The internal listener of a generator in a cluster. Others need its votes for their last samples.
@@ -51,6 +52,8 @@ pub(crate) struct Process {
     pub(crate) limits: StopLimits,
     /// Path of the data directory.
     pub(crate) storage: PathBuf,
+    /// The store for tenants' own settings.
+    pub(crate) overrides_store: StoreConfig,
     /// Locked directories; empty if this process stores nothing.
     pub(crate) data_dirs: Vec<DataDir>,
 }
@@ -162,6 +165,7 @@ impl Process {
             if let Some(storage) = &self.block_storage
                 && self.is_permanent()
                 && let Ok(Ok(())) = timeout(before_closing() / 4, storage.flush_all()).await
+                && self.spans_without_copy() == 0
             {
                 cluster.ring.announce_removal();
             }
@@ -204,64 +208,6 @@ impl Process {
                                     it is not");
             false
         })
-    }
-
-    /// Copies the last recent spans to object storage. Returns whether none are left for it.
-    async fn flush_spans(&self, patience: Duration) -> bool {
-        let Some(storage) = &self.block_storage else {
-            return true;
-        };
-        let error = match timeout(patience, storage.flush_all()).await {
-            Ok(Ok(())) => return true,
-            Ok(Err(error)) => error_chain(&error).to_string(),
-            Err(_) => "shutdown_deadline has passed".to_owned(),
-        };
-        tracing::warn!(%error, "not all recent spans are in object storage; start this generator again and remove it later");
-        false
-    }
-
-    /// Removes this node's identity at a permanent stop, unless its disk still has something that is needed.
-    async fn remove_data(&self, local_generator: &GeneratorRole, patience: Duration) {
-        if !self.flush_spans(patience).await {
-            return;
-        }
-        // Receivers reject samples that are older than those of the next home, so keeping them does not help.
-        let drops_samples = self
-            .home_calls
-            .as_ref()
-            .is_some_and(|calls| calls.homes.has_successor());
-        let (remote_write, operator_commands) = (
-            local_generator.remote_write.clone(),
-            self.operator_commands.clone(),
-        );
-        let storage = self.storage.clone();
-        let cleared = spawn_blocking(move || {
-            if drops_samples {
-                drop_undelivered_samples(&remote_write)?;
-            }
-            if let tenants @ 1.. = remote_write.remove_delivered_tenants() {
-                tracing::warn!(
-                    tenants,
-                    "receivers do not have all samples; start this generator again and remove it later"
-                );
-                return Ok(());
-            }
-            Node::forget(&storage)?;
-            // The next process with this data directory is a new node.
-            if let Some(operator_commands) = operator_commands {
-                operator_commands.read_only.clear()?;
-                operator_commands.downscale.clear()?;
-            }
-            let directory = storage.display();
-            tracing::info!(%directory, "no data of this generator is left; its data directory can \
-                                        be deleted");
-            Ok::<_, io::Error>(())
-        });
-        // There is no result only if the process ends.
-        if let Ok(Err(error)) = cleared.await {
-            let error = error_chain(&error);
-            tracing::warn!(%error, "cannot remove the identity of this node");
-        }
     }
 
     /// Collects every tenant a last time, saves the series and sends the samples.
@@ -331,23 +277,6 @@ impl Process {
             self.remove_data(local_generator, before_closing()).await;
         }
     }
-}
-
-/// Deletes the samples that receivers do not have, and logs their number. Blocks.
-fn drop_undelivered_samples(remote_write: &RemoteWrite) -> io::Result<()> {
-    let tenants = remote_write.undelivered_tenants();
-    let samples: io::Result<u64> = tenants
-        .iter()
-        .map(|tenant| remote_write.delete_tenant(tenant))
-        .sum();
-    if let samples @ 1.. = samples? {
-        tracing::warn!(
-            tenants = tenants.len(),
-            samples,
-            "receivers did not accept all samples in time, dropping the rest; other generators continue the counters"
-        );
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ use crate::traceql_api::span_queries::{self, SpanQueries};
 use crate::{config_warnings, listener_plan};
 
 /// Directory for tenants' own settings, in the data directory, unless another store is configured.
-const OVERRIDES_DIR: &str = "overrides";
+pub(crate) const OVERRIDES_DIR: &str = "overrides";
 
 /// Starts all components, except for accepting spans ([`Process::accept_spans`]). The listeners are
 /// served as soon as nothing can fail any more; until then requests are told to retry.
@@ -318,6 +318,8 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
             flush: config.metrics_generator.storage.remote_write_flush_deadline,
             whole: config.shutdown_deadline,
         },
+        tenant_deletion,
+        overrides_store: config.overrides.user_configurable_overrides.client,
         storage: config.storage.path,
         data_dirs,
     })
@@ -352,7 +354,7 @@ fn apply_operator_commands(config: &AppConfig, cluster: &Cluster) -> OperatorCom
     if commands.downscale.is_set().is_ok_and(|is_set| is_set) {
         tracing::warn!(
             "prepare-downscale is set: the next shutdown of this generator is permanent and \
-             ends all series; run `spanmillctl prepare-downscale --cancel` to keep it"
+             removes it from the cluster; run `spanmillctl prepare-downscale --cancel` to keep it"
         );
     }
     commands

@@ -115,6 +115,15 @@ impl TenantSpans {
         self.contents.lock().clone()
     }
 
+    /// Returns the number of spans in the log and in blocks of which object storage has no copy.
+    pub fn unflushed_spans(&self) -> u64 {
+        let Snapshot { segments, blocks } = self.snapshot();
+        let chunks = segments.iter().flat_map(|segment| segment.chunks());
+        let unflushed = blocks.iter().filter(|block| !block.is_flushed());
+        let in_blocks = unflushed.map(|block| block.summary.spans);
+        chunks.map(|chunk| chunk.spans).chain(in_blocks).sum()
+    }
+
     /// Returns the blocks of which object storage has no copy.
     pub fn unflushed_blocks(&self) -> Vec<Arc<Block>> {
         let contents = self.contents.lock();

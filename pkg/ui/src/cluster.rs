@@ -196,7 +196,7 @@ fn commands(members: &[MemberSummary]) -> Markup {
             section {
                 h3 { "Remove a generator for good" }
                 (copied("drain", "spanmillctl prepare-downscale\n"))
-                p.dim { "Then stop it with SIGTERM. Other generators continue its series. Afterwards its data directory can be deleted." }
+                p.dim { "Then stop it with SIGTERM. Other generators continue its series. Its log then says whether its data directory can be deleted." }
             }
             section {
                 h3 { "Send no new spans to a generator" }

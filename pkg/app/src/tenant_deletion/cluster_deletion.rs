@@ -282,6 +282,39 @@ impl TenantDeletionService {
         commands.collect()
     }
 
+    /// Returns the tenants whose deletion is unfinished here, or whose last commands no other generator confirms
+    /// within `patience`. Other roles do not count, because they need no lasting disk. Cancel-safe.
+    pub(crate) async fn unconfirmed_deletions(&self, patience: Duration) -> Vec<String> {
+        let mut commands = self.applied_commands();
+        if let Some(cluster) = self.0.dependencies.authenticated_cluster()
+            && !commands.is_empty()
+        {
+            let mut others = cluster.others(NodeMethod::Deletions);
+            others.retain(|other| other.role.generates());
+            let within = patience.min(CALL_TIMEOUT);
+            let ask = |other| cluster.call(other, NodeMethod::Deletions, &(), within);
+            let results: Vec<NodeResponse<Vec<TenantCommand>>> =
+                join_all(others.iter().map(ask)).await;
+            let known = results.into_iter().filter_map(|other| other.response.ok());
+            for known in latest_commands(known.flatten()) {
+                commands.retain(|own| {
+                    own.tenant != known.tenant
+                        || own.at_ms > known.at_ms
+                        || own.allowed_ms > known.allowed_ms
+                });
+            }
+        }
+        let files = self.0.pending.clone();
+        let unfinished = spawn_blocking(move || files.all())
+            .await
+            .unwrap_or_default();
+        let mut tenants: Vec<_> = commands.into_iter().map(|own| own.tenant).collect();
+        tenants.extend(unfinished.iter().map(|(tenant, _)| tenant.to_string()));
+        tenants.sort_unstable();
+        tenants.dedup();
+        tenants
+    }
+
     /// Applies the last commands for a tenant that another node knows.
     ///
     /// # Errors
