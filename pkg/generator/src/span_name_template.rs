@@ -9,6 +9,7 @@
 
 use std::borrow::Cow;
 
+pub(crate) use self::identifier_formats::{UUID_LENGTH, is_uuid};
 use self::word_classifier::{Context, Verdict};
 
 mod identifier_formats;

@@ -5,6 +5,8 @@
 //! and the complete edge updates the metrics.
 
 mod address;
+mod called_services;
+mod client_matching;
 mod database_names;
 mod edge;
 mod edge_store;

@@ -14,19 +14,23 @@ const LONGEST_HOST: usize = 253;
 /// A path segment with more bytes than this and many words is the title of an article.
 const LONGEST_SEGMENT: usize = 40;
 
+/// The length of a UUID with hyphens, in bytes.
+pub(crate) const UUID_LENGTH: usize = 36;
+
+/// Returns whether these bytes are a UUID with hyphens.
+#[inline]
+pub(crate) fn is_uuid(text: &[u8]) -> bool {
+    let fits = |(position, byte): (usize, &u8)| match position {
+        8 | 13 | 18 | 23 => *byte == b'-',
+        _ => byte.is_ascii_hexdigit(),
+    };
+    text.len() == UUID_LENGTH && text.iter().enumerate().all(fits)
+}
+
 /// Recognizes a UUID with hyphens.
 pub(super) fn uuid(text: &str) -> Option<usize> {
-    const LENGTH: usize = 36;
-    let candidate = text.as_bytes().get(..LENGTH)?;
-    let has_form = candidate.iter().enumerate().all(|(position, byte)| {
-        if matches!(position, 8 | 13 | 18 | 23) {
-            *byte == b'-'
-        } else {
-            byte.is_ascii_hexdigit()
-        }
-    });
-    let ends = !continues(text, LENGTH);
-    (has_form && ends).then_some(LENGTH)
+    let candidate = text.as_bytes().get(..UUID_LENGTH)?;
+    (is_uuid(candidate) && !continues(text, UUID_LENGTH)).then_some(UUID_LENGTH)
 }
 
 /// Recognizes a MAC address: six pairs of hexadecimal digits with `:` or `-` between them.

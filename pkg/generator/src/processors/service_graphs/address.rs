@@ -78,6 +78,7 @@ impl fmt::Display for Address {
 /// Returns the scheme and authority of a URL; empty if it has none.
 #[inline]
 pub(super) fn origin(url: &[u8]) -> &[u8] {
+    let is_cut = url.len() > MAX_ORIGIN;
     let url = url.get(..MAX_ORIGIN).unwrap_or(url);
     let start = match url {
         [b'h', b't', b't', b'p', b':', b'/', b'/', ..] => 7,
@@ -89,6 +90,10 @@ pub(super) fn origin(url: &[u8]) -> &[u8] {
     };
     let mut authority = url.iter().skip(start);
     let length = authority.position(|byte| matches!(byte, b'/' | b'?' | b'#'));
+    if is_cut && length.is_none() {
+        // The part that was read may be a long token before an `@`.
+        return &[];
+    }
     length
         .and_then(|length| url.get(..start + length))
         .unwrap_or(url)
@@ -129,6 +134,7 @@ mod tests {
             ("ws://pay#top", "ws://pay"),
             ("http://pay", "http://pay"),
             ("/login?next=http://other/", ""),
+            (&format!("https://{}@pay/", "secret".repeat(100)), ""),
             ("", ""),
         ] {
             assert_eq!(origin(url.as_bytes()), want.as_bytes(), "{url}");

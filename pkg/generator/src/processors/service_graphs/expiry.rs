@@ -71,7 +71,7 @@ impl Matcher<'_> {
         let Some(span) = self.shard.get(position).filter(is_open) else {
             return false;
         };
-        match span.role {
+        match span.role() {
             Role::Client => {
                 let span_id = span.span_id;
                 let is_callee = |server: &PendingSpan| {
@@ -191,8 +191,8 @@ impl Matcher<'_> {
             let Some(span) = self.shard.get(above) else {
                 break;
             };
-            if span.role != Role::Internal {
-                return if span.role == Role::Client {
+            if span.role() != Role::Internal {
+                return if span.role() == Role::Client {
                     above
                 } else {
                     position
@@ -221,7 +221,8 @@ impl Matcher<'_> {
         let is_open = |known: &PendingSpan| {
             // A span that waits for a client with its own id looks like its own child.
             let is_itself = known.span_id == span_id && known.service() == service;
-            !known.has(flag::CALL_RECORD)
+            // A covered span stays a callee, so that the span above it can keep it for a late server.
+            !known.has(flag::CALL_RECORD | flag::COVERED)
                 && !known.is_counted_server()
                 && known.service() != 0
                 && !is_itself
@@ -230,7 +231,7 @@ impl Matcher<'_> {
             let Some(span) = self.shard.get(child) else {
                 return;
             };
-            let (child_id, is_internal) = (span.span_id, span.role == Role::Internal);
+            let (child_id, is_internal) = (span.span_id, span.role() == Role::Internal);
             let is_own = |known: &PendingSpan| known.service() == span.service();
             if !span.has(flag::LOCAL_PARENT)
                 && self.shard.find_caller(trace, span_id, is_own).is_none()
@@ -263,8 +264,8 @@ impl Matcher<'_> {
         else {
             return;
         };
-        let has_counted = caller.role == Role::Client && caller.has(flag::COUNTED_ALONE);
-        let is_first = caller.role != Role::Client || caller.called == 0;
+        let has_counted = caller.role() == Role::Client && caller.has(flag::COUNTED_ALONE);
+        let is_first = caller.role() != Role::Client || caller.called() == 0;
         let (mut caller, mut callee) = (caller.half(), callee.half());
         // A client span is counted with the call that it makes, and a server span with the call
         // that it receives.

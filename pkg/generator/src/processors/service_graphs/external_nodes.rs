@@ -14,8 +14,9 @@ const SHARE_OF_SERVICE: usize = 4;
 /// The external nodes of a tenant.
 #[derive(Debug, Default)]
 pub(super) struct ExternalNodes {
-    pub(super) nodes: HashMap<Box<str>, ExternalNode>,
-    /// The number of names that each service has brought.
+    nodes: HashMap<Box<str>, ExternalNode>,
+    /// The number of names that each service has brought. Counting them in `nodes` instead would cost
+    /// a pass over all names for each span of a flood.
     by_caller: HashMap<u32, usize>,
     /// Increases with each new name.
     pub(super) version: u64,
@@ -32,6 +33,11 @@ pub(super) struct ExternalNode {
 }
 
 impl ExternalNodes {
+    /// Returns the nodes by their names.
+    pub(super) fn all(&self) -> &HashMap<Box<str>, ExternalNode> {
+        &self.nodes
+    }
+
     /// Returns the node with a name, and adds it if it is new. `None` if `limit` leaves no room.
     pub(super) fn admit(
         &mut self,

@@ -67,6 +67,8 @@ pub(crate) struct HalfEdge {
     pub(crate) shares_id: bool,
     /// Whether the consumer span only asks its queue for messages, unless its parent is a producer.
     pub(crate) is_poll: bool,
+    /// Whether the server span is no call if it stays alone, because another span of its service counts.
+    pub(crate) is_redundant: bool,
     /// Whether its parent is known to be in the same service, and is not its caller.
     pub(crate) has_local_parent: bool,
     /// Whether the client span has another client span directly above or below it.

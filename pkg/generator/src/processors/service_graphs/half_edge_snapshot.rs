@@ -33,6 +33,8 @@ const NAMELESS_DATABASE: u8 = 16;
 const SAMPLED: u8 = 32;
 /// The ledger has not counted the span yet.
 const IN_LEDGER: u8 = 64;
+/// The server span is no call if it stays alone. Versions without this flag ignore it.
+const REDUNDANT: u8 = 128;
 
 impl EdgeStore {
     /// Writes all waiting half-edges in the order of arrival, and returns their number.
@@ -236,6 +238,7 @@ fn put_pending(out: &mut Vec<u8>, pending: &PendingSpan, saved_ms: i64) {
         (half.is_nameless_database, NAMELESS_DATABASE),
         (half.is_sampled, SAMPLED),
         (pending.spans() > 0, IN_LEDGER),
+        (pending.is_redundant(), REDUNDANT),
     ];
     out.push(flags.iter().fold(0, |flags, (is_set, flag)| {
         flags | if *is_set { *flag } else { 0 }
@@ -256,7 +259,7 @@ fn put_pending(out: &mut Vec<u8>, pending: &PendingSpan, saved_ms: i64) {
             kept.push(name, value);
         }
     }
-    kept.push(super::CONSUMED_BY, &pending.called.to_string());
+    kept.push(super::CONSUMED_BY, &pending.called().to_string());
     put_bytes(out, kept.finish().as_bytes());
 }
 
@@ -297,6 +300,7 @@ fn read_half<'a>(fields: &mut Fields<'a>) -> Result<(HalfEdge, &'a [u8], i64), R
     half.is_nameless_database = has(NAMELESS_DATABASE);
     half.is_sampled = has(SAMPLED);
     half.is_already_counted = !has(IN_LEDGER);
+    half.is_redundant = has(REDUNDANT);
     half.duration_ns = fields.varint()?;
     half.boundary_ns = fields.varint()?;
     half.weight = fields.number()?;

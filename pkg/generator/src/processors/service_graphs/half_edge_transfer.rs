@@ -49,7 +49,7 @@ impl EdgeStore {
     ) -> io::Result<Vec<EdgeTransfer>> {
         let mut taken = BTreeMap::<u16, Vec<PendingSpan>>::new();
         for place in self.places() {
-            if let Some((owner, pending)) = self.take(place, |pending| match pending.role {
+            if let Some((owner, pending)) = self.take(place, |pending| match pending.role() {
                 // The format cannot express that the ledger has not counted this span yet.
                 Role::Internal if pending.spans() > 0 => None,
                 _ => owner_of(&pending.trace_id),

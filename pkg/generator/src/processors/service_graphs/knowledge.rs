@@ -40,7 +40,7 @@ impl Knowledge {
 
     pub(super) fn is_empty(&self) -> bool {
         self.targets.targets.is_empty()
-            && self.external_nodes.nodes.is_empty()
+            && self.external_nodes.all().is_empty()
             && self.parents.services.is_empty()
     }
 
@@ -76,7 +76,7 @@ impl Knowledge {
             put_signed(out, target.changed_ms);
             writer.write_if_full()?;
         }
-        for (name, node) in sorted(&self.external_nodes.nodes) {
+        for (name, node) in sorted(self.external_nodes.all()) {
             let out = &mut writer.records;
             out.push(EXTERNAL_NODE);
             put_bytes(out, name.as_bytes());

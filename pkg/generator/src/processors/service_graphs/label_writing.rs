@@ -225,17 +225,23 @@ impl ServiceGraphs {
 /// counted on the edge to that node.
 fn queue(edge: &EdgeLabels) -> String {
     let (client, server) = (edge.client.as_ref(), edge.server.as_ref());
-    let names = [
-        (server, QUEUE),
-        (client, QUEUE),
-        (client, SPARE_QUEUE),
-        (server, SPARE_QUEUE),
-    ];
-    let mut names = names
+    let find = |sides: [Option<&SharedLabels>; 2], label| {
+        let mut names = sides.into_iter().flatten().map(|side| side.get(label));
+        names.find(|name| !name.is_empty()).map(str::to_owned)
+    };
+    if let Some(name) = find([server, client], QUEUE) {
+        return name;
+    }
+    let name = find([client, server], SPARE_QUEUE).unwrap_or_else(|| NAMELESS_QUEUE.to_owned());
+    // Nodes with one name are one node, so the service would seem to call itself.
+    if client
         .into_iter()
-        .filter_map(|(side, label)| Some(side?.get(label)));
-    let name = names.find(|name| !name.is_empty());
-    name.unwrap_or(NAMELESS_QUEUE).to_owned()
+        .chain(server)
+        .any(|side| side.name() == name)
+    {
+        return format!("{NAMELESS_QUEUE}/{name}");
+    }
+    name
 }
 
 /// Returns the label with the name of a side's span.

@@ -15,11 +15,11 @@ impl Matcher<'_> {
             return;
         };
         let (caller, caller_labels) = (client.half(), client.labels.clone());
-        let was_on_its_edge = client.called == labels.service;
+        let was_on_its_edge = client.called() == labels.service;
         if !caller.is_database {
             // From now on it is a paired span, which can have server spans of further services.
             client.clear(flag::COUNTED_ALONE);
-            client.called = labels.service;
+            client.set_called(labels.service);
         }
         let Some(caller_labels) = caller_labels.filter(|_| !caller.is_database) else {
             return self.edges.discard(half, DiscardReason::SameCall);
@@ -67,7 +67,7 @@ impl Matcher<'_> {
     ) {
         let called = labels.kept.unwrap_or_default();
         let mut client = PendingSpan::new(half, Some(labels), self.now_ms);
-        client.called = called;
+        client.set_called(called);
         client.set(flag::SETTLED | flag::LATE | flag::COUNTED_ALONE);
         let position = self.shard.insert(client, trace, flag::IN_CALLERS);
         // After a change of the ring, the server span may have arrived here first.

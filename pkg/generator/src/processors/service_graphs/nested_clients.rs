@@ -8,6 +8,7 @@ use super::half_edge::{HalfEdge, Role};
 use super::matching::Matcher;
 use super::pending_spans::{PendingSpan, flag};
 use super::shard::Trace;
+use super::span_arena::SpanList;
 use crate::span_ledger::DiscardReason;
 
 /// The most nested client spans of one call. Ids that form a cycle end here, too.
@@ -21,7 +22,7 @@ impl Matcher<'_> {
     /// Returns whether a new client span may have another one directly above or below it.
     #[inline]
     pub(super) fn is_nested(&self, half: &HalfEdge, trace: Trace, service: u32) -> bool {
-        let is_own = |span: &PendingSpan| span.role == Role::Client && span.service() == service;
+        let is_own = |span: &PendingSpan| span.role() == Role::Client && span.service() == service;
         let may_have_outer = !half.has_local_parent && half.parent_span_id != [0; 8];
         half.is_nested
             || (self.shard.find_callee(trace, half.span_id, is_own)).is_some()
@@ -38,6 +39,26 @@ impl Matcher<'_> {
         while let Some(inner) = self.inner_client(position, index, trace) {
             self.merge_clients(position, inner, trace);
             index += 1;
+        }
+    }
+
+    /// Keeps the spans around a client span that has counted alone, because a late server span can have
+    /// any of them as its parent: those above it, and the first ones below it.
+    pub(super) fn keep_nested_clients_late(&mut self, position: u32, trace: Trace, list: SpanList) {
+        let (mut above, mut below) = (Some(position), Some(position));
+        for _ in 0..DEEPEST {
+            above = above.and_then(|inner| self.outer_client(inner, trace));
+            below = below.and_then(|outer| self.inner_client(outer, 0, trace));
+            for other in above.into_iter().chain(below) {
+                if let Some(span) = self.shard.get_mut(other)
+                    && span.has(flag::SETTLED)
+                    && !span.has(flag::MESSAGING)
+                    && !is_counted(span)
+                {
+                    span.set(flag::COUNTED_ALONE);
+                    self.shard.keep_late(other, trace, list);
+                }
+            }
         }
     }
 
@@ -79,7 +100,7 @@ impl Matcher<'_> {
             return;
         }
         *budget -= 1;
-        span.set(flag::COVERED);
+        span.set(flag::COVERED | flag::LOCAL_PARENT);
         self.give_way(position);
         let mut index = 0;
         while let Some(inner) = self.inner_client(position, index, trace) {
@@ -117,10 +138,16 @@ impl Matcher<'_> {
 /// Returns whether a span and its child are client spans of one call.
 fn is_same_call(outer: &PendingSpan, inner: &PendingSpan) -> bool {
     let host = |span: &PendingSpan| span.labels.as_ref()?.targets.as_ref()?.host;
-    [outer.role, inner.role] == [Role::Client; 2]
+    // A client may ask a cache for a token, and a producer may keep its queue in a database.
+    let is_query_of_other_call = inner.has(flag::DATABASE)
+        && !outer.has(flag::DATABASE)
+        && (outer.has(flag::MESSAGING)
+            || has_name(outer) && host(outer).zip(host(inner)).is_none());
+    [outer.role(), inner.role()] == [Role::Client; 2]
         && outer.span_id != inner.span_id
         && outer.service() == inner.service()
         && outer.service() != 0
+        && !is_query_of_other_call
         // A callback that runs after a call often has that call's span as its parent.
         && inner.client_start_ns() <= outer.client_end_ns()
         // An SDK may ask another host for a token.
@@ -129,7 +156,7 @@ fn is_same_call(outer: &PendingSpan, inner: &PendingSpan) -> bool {
 
 /// Returns whether a client span is part of an edge.
 fn is_counted(span: &PendingSpan) -> bool {
-    span.called != 0 || span.has(flag::COUNTED_ALONE | flag::QUEUE)
+    span.called() != 0 || span.has(flag::COUNTED_ALONE | flag::QUEUE)
 }
 
 fn has_name(span: &PendingSpan) -> bool {

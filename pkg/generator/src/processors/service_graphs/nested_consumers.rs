@@ -16,15 +16,15 @@ impl Matcher<'_> {
         half.is_messaging && is_needed && half.span_id != [0; 8]
     }
 
-    /// Marks stored consumers that a new one makes redundant. Returns whether the new one is redundant.
+    /// Marks stored consumers that a new one makes redundant, and the new one if it is redundant itself.
     pub(super) fn mark_nested_consumers(
         &mut self,
-        half: &HalfEdge,
+        half: &mut HalfEdge,
         trace: Trace,
         service: u32,
-    ) -> bool {
+    ) {
         let is_other = |span: &PendingSpan| {
-            span.role == Role::Server
+            span.role() == Role::Server
                 && span.has(flag::MESSAGING)
                 && span.service() == service
                 && ![half.span_id, [0; 8]].contains(&span.span_id)
@@ -34,20 +34,23 @@ impl Matcher<'_> {
         let outer = self.shard.find_caller(trace, half.parent_span_id, is_other);
         if let Some(outer) = outer.filter(|_| has_links) {
             self.mark_redundant(outer);
+        } else if let Some(outer) = outer.and_then(|position| self.shard.get_mut(position)) {
+            outer.clear(flag::POLL);
         }
         let is_unmarked = |span: &PendingSpan| {
             is_other(span) && is_open_server(span) && !span.has(flag::DUPLICATE_CALL)
         };
         while let Some(inner) = self.shard.find_callee(trace, half.span_id, is_unmarked) {
             self.mark_redundant(inner);
+            half.is_poll = false;
         }
         let is_linked = |span: &PendingSpan| is_other(span) && span.has(flag::ALREADY_COUNTED);
-        has_links
+        half.is_redundant |= has_links
             || outer.is_some()
             || self
                 .shard
                 .find_callee(trace, half.span_id, is_linked)
-                .is_some()
+                .is_some();
     }
 
     fn mark_redundant(&mut self, position: u32) {

@@ -12,6 +12,7 @@ use crate::attributes::{KeyIndex, KeySet, Values, WantedKeys};
 use crate::labels::LabelWriter;
 use crate::lane_key_encoding::write_raw;
 use crate::semantic_conventions::{names, names_of_caller};
+use crate::span_name_template::{UUID_LENGTH, is_uuid};
 
 /// The bytes of a value after which its text may be cut, if it is a part of a name.
 const MAX_NAME_BYTES: usize = 512;
@@ -257,17 +258,10 @@ pub(super) fn text_of(value: Option<AnyValue<'_>>) -> String {
 #[inline]
 pub(super) fn is_generated(name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
     let name = name.as_ref();
-    let is_uuid = |text: &[u8]| {
-        let mut bytes = text.iter().enumerate();
-        bytes.all(|(place, byte)| match place {
-            8 | 13 | 18 | 23 => *byte == b'-',
-            _ => byte.is_ascii_hexdigit(),
-        })
-    };
     let is_bare_uuid = name.len() == 32 && name.iter().all(u8::is_ascii_hexdigit);
     !name.is_empty() && name.iter().all(u8::is_ascii_digit)
         || is_bare_uuid
-        || name.windows(36).any(is_uuid)
+        || name.windows(UUID_LENGTH).any(is_uuid)
 }
 
 /// Returns the first value that is not empty, and its key.

@@ -13,8 +13,9 @@ pub(super) const NONE: u32 = u32::MAX;
 const PLACE_BITS: u32 = 20;
 const PLACE_MASK: u64 = (1 << PLACE_BITS) - 1;
 
-/// The first bit of [`PendingSpan::flags`] that is no flag.
-const RESPONSE_SHIFT: u32 = 22;
+/// The first bits of the [`Role`] and of the [`Response`] in [`PendingSpan::flags`].
+const ROLE_SHIFT: u32 = 28;
+const RESPONSE_SHIFT: u32 = 30;
 
 /// The flags of a [`PendingSpan`].
 pub(super) mod flag {
@@ -54,6 +55,8 @@ pub(super) mod flag {
     pub(crate) const NESTED: u32 = 1 << 20;
     /// A client span above this one counts for the call.
     pub(crate) const COVERED: u32 = 1 << 21;
+    /// The consumer span asks its queue for messages, and no span below it processes one.
+    pub(crate) const POLL: u32 = 1 << 22;
 }
 
 /// A span in the edge store. It waits for a counterpart, is kept for more of them, connects other
@@ -73,13 +76,11 @@ pub(super) struct PendingSpan {
     /// Its neighbors in its list of the arena.
     pub(super) next: u32,
     pub(super) previous: u32,
-    /// The first service that this client span has called; 0 for none. For a server span, the number
-    /// of paired calls to its service before it.
-    pub(super) called: u32,
-    pub(super) role: Role,
-    /// The flags have 22 bits, and the [`Response`] the two above them. With a `u32` and a byte of
-    /// its own for that, each span would take eight bytes more.
-    flags: [u8; 3],
+    /// [`paired_before`](Self::paired_before) of a server span, or [`called`](Self::called) of another.
+    role_data: u32,
+    /// The flags, the [`Role`] and the [`Response`]. With fields of their own, each span would take
+    /// eight bytes more.
+    flags: u32,
 }
 
 impl PendingSpan {
@@ -96,7 +97,14 @@ impl PendingSpan {
             (half.is_root, flag::ROOT),
             (half.has_local_parent, flag::LOCAL_PARENT),
             (half.is_nested, flag::NESTED),
+            (half.is_poll, flag::POLL),
+            (half.is_redundant, flag::DUPLICATE_CALL),
         ];
+        let role = match half.role {
+            Role::Client => 0,
+            Role::Server => 1,
+            Role::Internal => 2,
+        };
         let response = match half.response {
             Response::Unknown | Response::ClientError => 0,
             Response::Success => 1,
@@ -115,10 +123,58 @@ impl PendingSpan {
             since: (now_ms as u64) << PLACE_BITS | u64::from(half.source) & PLACE_MASK,
             next: NONE,
             previous: NONE,
-            called: 0,
-            role: half.role,
-            flags: bytes_of(flags.into_iter().fold(response << RESPONSE_SHIFT, set)),
+            role_data: 0,
+            flags: flags
+                .into_iter()
+                .fold(role << ROLE_SHIFT | response << RESPONSE_SHIFT, set),
         }
+    }
+
+    /// Creates a server span, and notes the history of its service at this time.
+    #[inline]
+    pub(super) fn server(half: &HalfEdge, labels: SharedLabels, now_ms: i64) -> Self {
+        Self {
+            role_data: labels
+                .parents
+                .as_ref()
+                .map_or(0, |history| history.paired()),
+            ..Self::new(half, Some(labels), now_ms)
+        }
+    }
+
+    #[inline]
+    pub(super) fn role(&self) -> Role {
+        match self.flags >> ROLE_SHIFT & 0b11 {
+            0 => Role::Client,
+            1 => Role::Server,
+            _ => Role::Internal,
+        }
+    }
+
+    /// Returns the number of paired calls to a server span's service before the span arrived.
+    pub(super) fn paired_before(&self) -> u32 {
+        if self.role() == Role::Server {
+            self.role_data
+        } else {
+            0
+        }
+    }
+
+    /// Returns the first service that the span has called; 0 for none. A server span has no room for
+    /// it, and a [`flag::CALL_RECORD`] for each service instead.
+    #[inline]
+    pub(super) fn called(&self) -> u32 {
+        if self.role() == Role::Server {
+            0
+        } else {
+            self.role_data
+        }
+    }
+
+    #[inline]
+    pub(super) fn set_called(&mut self, service: u32) {
+        debug_assert_ne!(self.role(), Role::Server);
+        self.role_data = service;
     }
 
     pub(super) fn since(&self) -> u64 {
@@ -145,8 +201,7 @@ impl PendingSpan {
 
     #[inline]
     pub(super) fn flags(&self) -> u32 {
-        let [low, middle, high] = self.flags;
-        u32::from_le_bytes([low, middle, high, 0])
+        self.flags
     }
 
     /// Returns whether the span has any of these flags.
@@ -157,12 +212,12 @@ impl PendingSpan {
 
     #[inline]
     pub(super) fn set(&mut self, flag: u32) {
-        self.flags = bytes_of(self.flags() | flag);
+        self.flags |= flag;
     }
 
     #[inline]
     pub(super) fn clear(&mut self, flag: u32) {
-        self.flags = bytes_of(self.flags() & !flag);
+        self.flags &= !flag;
     }
 
     /// Marks a free place, so that a location that was noted before does not find the span again.
@@ -203,7 +258,7 @@ impl PendingSpan {
     /// or one whose server span is late.
     pub(super) fn is_kept_client(&self) -> bool {
         let is_late = self.has(flag::LATE) && self.has(flag::COUNTED_ALONE);
-        self.role == Role::Client
+        self.role() == Role::Client
             && (self.has(flag::MESSAGING) || is_late)
             && self.has(flag::SETTLED)
             && self.has(flag::IN_CALLERS)
@@ -212,7 +267,14 @@ impl PendingSpan {
 
     /// Returns whether this is a server span that has counted without its client span.
     pub(super) fn is_counted_server(&self) -> bool {
-        self.role == Role::Server && self.has(flag::COUNTED_ALONE)
+        self.role() == Role::Server && self.has(flag::COUNTED_ALONE)
+    }
+
+    /// Returns whether this is a server span that is no call if it stays alone, because another span
+    /// of its service counts.
+    pub(super) fn is_redundant(&self) -> bool {
+        let is_request = self.role() == Role::Server && !self.has(flag::MESSAGING);
+        self.has(flag::DUPLICATE_CALL) || is_request && self.has(flag::LOCAL_PARENT)
     }
 
     /// Returns the half-edge that this span was created from.
@@ -221,14 +283,15 @@ impl PendingSpan {
             trace_id: self.trace_id,
             span_id: self.span_id,
             parent_span_id: self.parent_span_id,
-            role: self.role,
+            role: self.role(),
             is_messaging: self.has(flag::MESSAGING),
             has_queue: self.has(flag::QUEUE),
             is_database: self.has(flag::DATABASE),
             is_nameless_database: self.has(flag::NAMELESS_DATABASE),
             is_root: self.has(flag::ROOT),
             shares_id: false,
-            is_poll: false,
+            is_poll: self.has(flag::POLL),
+            is_redundant: self.has(flag::DUPLICATE_CALL),
             has_local_parent: self.has(flag::LOCAL_PARENT),
             is_nested: self.has(flag::NESTED),
             response: match self.flags() >> RESPONSE_SHIFT {
@@ -253,10 +316,4 @@ impl PendingSpan {
             source: self.place(),
         }
     }
-}
-
-#[inline]
-fn bytes_of(flags: u32) -> [u8; 3] {
-    let [low, middle, high, _] = flags.to_le_bytes();
-    [low, middle, high]
 }

@@ -84,14 +84,7 @@ impl Shard {
     pub(super) fn arrivals(&self) -> impl Iterator<Item = (u64, u32)> {
         let lists = [SpanList::Late, SpanList::Waiting, SpanList::Settled];
         let all = lists.into_iter().flat_map(|list| self.spans.iter(list));
-        let all = all.filter(|(_, span)| match span.has(flag::SETTLED) {
-            true => span.is_kept_client(),
-            // The format cannot say that a server span is no call of its own.
-            false if span.role == Role::Server && !span.has(flag::MESSAGING) => {
-                !span.has(flag::DUPLICATE_CALL | flag::LOCAL_PARENT)
-            }
-            false => !span.has(flag::DUPLICATE_CALL),
-        });
+        let all = all.filter(|(_, span)| !span.has(flag::SETTLED) || span.is_kept_client());
         all.map(|(position, pending)| (pending.since(), position))
     }
 
@@ -184,7 +177,7 @@ impl Shard {
     pub(super) fn skip_internal_spans(&self, trace: Trace, parent_span_id: [u8; 8]) -> [u8; 8] {
         let mut span_id = parent_span_id;
         for _ in 0..LONGEST_BRIDGE {
-            let internal = self.find_caller(trace, span_id, |known| known.role == Role::Internal);
+            let internal = self.find_caller(trace, span_id, |known| known.role() == Role::Internal);
             let Some(internal) = internal.and_then(|position| self.get(position)) else {
                 break;
             };
@@ -221,7 +214,7 @@ impl Shard {
 
     /// Moves the span at a position to one of the lists for late counterparts.
     pub(super) fn keep_late(&mut self, position: u32, trace: Trace, list: SpanList) {
-        if (self.get(position)).is_some_and(|span| span.role == Role::Client) {
+        if (self.get(position)).is_some_and(|span| span.role() == Role::Client) {
             self.remove_from_callees(position, trace);
         }
         let unlikely = u32::from(list == SpanList::Unlikely) * flag::UNLIKELY;
@@ -257,7 +250,7 @@ impl Shard {
         if !traces.is_empty() {
             for span in self.parents.take(&traces) {
                 let trace = Trace::of(span.trace_id);
-                let is_callee = span.role == Role::Internal
+                let is_callee = span.role() == Role::Internal
                     && self.has_room_for_callee(trace, span.parent_span_id);
                 let as_callee = u32::from(is_callee) * flag::IN_CALLEES;
                 self.insert(span, trace, flag::IN_CALLERS | as_callee);

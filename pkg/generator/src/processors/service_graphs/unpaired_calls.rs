@@ -12,6 +12,7 @@ use super::pending_spans::{PendingSpan, flag};
 use super::shard::Trace;
 use super::side_labels::SharedLabels;
 use super::span_arena::SpanList;
+use crate::span_ledger::DiscardReason;
 
 /// How long after `wait` a counterpart is still recognized, in milliseconds. It covers a Collector's
 /// five minutes of retries, as the default slack does.
@@ -33,10 +34,10 @@ impl Matcher<'_> {
         let Some(span) = self.shard.get(position) else {
             return false;
         };
-        let is_producer = span.role == Role::Client && span.has(flag::MESSAGING);
+        let is_producer = span.role() == Role::Client && span.has(flag::MESSAGING);
         if is_producer && span.has(flag::SETTLED) && !span.is_filtered() {
             // Its first or a further consumer may be slow.
-            let list = match span.called {
+            let list = match span.called() {
                 0 if !span.has(flag::QUEUE) => return false,
                 0 => SpanList::Late,
                 _ => SpanList::Unlikely,
@@ -47,7 +48,7 @@ impl Matcher<'_> {
         if span.has(flag::FILTERED | flag::SETTLED | flag::DUPLICATE_CALL) {
             return false;
         }
-        match span.role {
+        match span.role() {
             Role::Client if is_producer => {
                 self.count_alone(position, Connection::ToQueue, None);
                 self.set(position, flag::QUEUE);
@@ -97,12 +98,16 @@ impl Matcher<'_> {
         self.count_alone(position, connection, node);
         let span = self.shard.get_mut(position)?;
         span.set(flag::COUNTED_ALONE);
-        span.called = called.unwrap_or_default();
+        span.set_called(called.unwrap_or_default());
         if is_beyond_limit {
             // Each span of a flood has labels of its own, which must not fill the cache.
             span.labels = Some(SharedLabels::clone(&self.rules.other_node));
         }
+        let is_nested = span.has(flag::NESTED);
         let list = called.map_or(SpanList::Unlikely, |_| SpanList::Late);
+        if is_nested && !is_beyond_limit && connection != Connection::Database {
+            self.keep_nested_clients_late(position, trace, list);
+        }
         self.shard.keep_late(position, trace, list);
         Some(())
     }
@@ -118,7 +123,7 @@ impl Matcher<'_> {
         let siblings = self.shard.callees_of(trace, span.parent_span_id);
         let late_siblings = siblings.filter(|(_, it)| it.has(flag::LATE)).count();
         if late_siblings < MAX_LATE_SIBLINGS
-            && history.is_some_and(|history| history.extend_wait(span.called))
+            && history.is_some_and(|history| history.extend_wait(span.paired_before()))
         {
             self.shard.keep_late(position, trace, SpanList::Late);
             return Some(());
@@ -138,9 +143,10 @@ impl Matcher<'_> {
             span.span_id == [0; 8],
             self.has_parent_in_own_service(span, trace),
         );
-        // A link to a span of its own service, such as the poll, leads to no message. And the spans
-        // that receive and process a message both lead to it.
-        if is_link && is_local || !is_local && self.counted_sibling(span, trace).is_some() {
+        // A link to a span of its own service leads to no message, and neither does a poll below one.
+        // And the spans that receive and process a message both lead to it.
+        let has_no_message = is_local && (is_link || span.has(flag::POLL));
+        if has_no_message || !is_local && self.counted_sibling(span, trace).is_some() {
             self.set(position, flag::DUPLICATE_CALL);
             return None;
         }
@@ -173,12 +179,23 @@ impl Matcher<'_> {
                 let Some(trace) = self.shard.trace_of(position) else {
                     break;
                 };
-                if (self.shard.get(position)).is_some_and(|span| !span.has(flag::SETTLED)) {
-                    self.abandon(position);
-                }
-                self.shard.remove(position, trace);
+                self.stop_waiting(position, trace);
             }
         }
+    }
+
+    /// Removes a span. A server span that still waits for its parent counts without it.
+    pub(super) fn stop_waiting(&mut self, position: u32, trace: Trace) {
+        if let Some(span) = self.shard.get(position)
+            && !span.has(flag::SETTLED)
+        {
+            if span.is_redundant() {
+                self.edges.discard(&span.half(), DiscardReason::SameCall);
+            } else {
+                self.abandon(position);
+            }
+        }
+        self.shard.remove(position, trace);
     }
 
     /// Counts a server span as a call from outside.
@@ -229,7 +246,7 @@ impl Matcher<'_> {
     fn has_parent_in_own_service(&self, span: &PendingSpan, trace: Trace) -> bool {
         let is_own = |parent: &PendingSpan| {
             parent.service() == span.service()
-                && parent.role != Role::Client
+                && parent.role() != Role::Client
                 && parent.span_id != span.span_id
         };
         span.has(flag::LOCAL_PARENT)

@@ -54,6 +54,59 @@ async fn late_server_span_of_the_first_call_teaches_its_target() {
 }
 
 #[tokio::test]
+async fn late_server_span_of_any_nested_client_span_adds_no_call() {
+    for inner in [
+        "web client 3^1 failed server.address=pay.svc",
+        "web client 3^1",
+    ] {
+        for server in [SERVER, "pay server 2^3"] {
+            let harness = accurate();
+            harness.send(0, &[CLIENT, SERVER]);
+            harness.send(1, &[inner, TIMED_OUT]);
+            harness.pass(30).await;
+            harness.send(1, &[server]);
+            harness.pass(FOR_GOOD).await;
+            assert_eq!(
+                harness.graph_calls().await,
+                ["web->pay 2/1"],
+                "{inner}, {server}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn server_span_with_a_late_parent_in_its_own_service_is_no_call() {
+    let harness = accurate();
+    harness.send(0, &[CLIENT, SERVER]);
+    harness.send(1, &[SERVER]);
+    harness.pass(30).await;
+    harness.send(1, &["pay server 1"]);
+    harness.pass(FOR_GOOD).await;
+    assert_eq!(
+        harness.graph_calls().await,
+        ["user->pay virtual_node 1/0", "web->pay 1/0"]
+    );
+}
+
+#[tokio::test]
+async fn redundant_spans_survive_a_restart_and_count_only_with_a_counterpart() {
+    let (directory, clock) = (tempfile::tempdir().unwrap(), Clock::manual(NOW));
+    let first = start_in(directory.path(), &clock);
+    first.send(0, &[CLIENT, SERVER, "pay server 3^1"]);
+    first.send(1, &["shop producer 5", "mail consumer 2^1 link=5"]);
+    first.generator.stop();
+    first.generator.save();
+    let second = start_in(directory.path(), &clock);
+    second.send(1, &[SEND]);
+    second.pass(FOR_GOOD).await;
+    assert_eq!(
+        second.graph_calls().await,
+        ["shop->mail messaging_system 2/0", "web->pay 1/0"]
+    );
+}
+
+#[tokio::test]
 async fn server_span_keeps_waiting_if_parents_usually_arrive() {
     let harness = accurate();
     harness.send(0, &[CLIENT, SERVER]);
@@ -124,6 +177,14 @@ async fn slow_consumers_are_connected_to_their_producer() {
     for (early, late, want) in [
         (&[SEND][..], &[slow, "mail consumer 3^1"][..], through_queue),
         (&[SEND], &["mail consumer 2 link=1"], through_queue),
+        (
+            &["orders producer 1 messaging.destination.name=orders"],
+            &[slow],
+            [
+                "orders->queue/orders messaging_system 1/0",
+                "queue/orders->mail messaging_system 1/0",
+            ],
+        ),
         (&[SEND, "stock consumer 4^1"], &[slow], beside_fast),
         (
             &["mail consumer 2^1 messaging.destination=orders"],

@@ -184,6 +184,14 @@ async fn nested_client_spans_are_one_call() {
             &["web->login.example virtual_node 1/0", "web->pay 1/0"],
         ),
         (
+            "a token from a cache",
+            &[
+                "web client 1 failed server.address=pay",
+                "web client 2^1 db.system=redis",
+            ],
+            &["web->pay virtual_node 1/1", "web->redis database 1/0"],
+        ),
+        (
             "an ORM over a driver",
             &[
                 "web client 1 db.system=sqlite db.name=shop",
@@ -256,6 +264,21 @@ async fn many_calls_below_one_span_all_count() {
 }
 
 #[tokio::test]
+async fn many_requests_with_one_traceparent_all_count() {
+    let harness = accurate();
+    for number in 0..600_u64 {
+        let (service, mut span) = parse(0, "api server 1^9 failed");
+        span.span_id = (number + 1_000).to_be_bytes().into();
+        harness.push_together([(service, span)]);
+    }
+    harness.pass(11).await;
+    assert_eq!(
+        harness.graph_calls().await,
+        ["user->api virtual_node 600/600"]
+    );
+}
+
+#[tokio::test]
 async fn messages_count_once_and_polls_do_not() {
     let send = "shop producer 1 messaging.destination.name=orders";
     let direct = &["shop->mail messaging_system 1/0"][..];
@@ -266,6 +289,11 @@ async fn messages_count_once_and_polls_do_not() {
         ("a queue with a UUID", &["shop producer 1 messaging.system=nats messaging.destination.name=reply.4653a77c-bef9-4c45-bb96-0a7d3e555160"], &["shop->nats messaging_system 1/0"]),
         ("an empty poll", &["mail client 2 messaging.operation.type=receive server.address=kafka"], &[]),
         ("an empty poll of the old conventions", &["mail consumer 2 messaging.operation=receive messaging.system=kafka"], &[]),
+        ("an empty poll in a job", &["mail internal 1", "mail consumer 2^1 messaging.operation=receive messaging.system=kafka"], &[]),
+        ("a poll with a message in a job", &["mail internal 1", "mail consumer 2^1 messaging.operation=receive messaging.system=kafka", "mail consumer 3^2 messaging.system=kafka"], &["kafka->mail messaging_system 1/0"]),
+        ("a queue with its producer's name", &["orders producer 1 messaging.destination.name=orders"], &["orders->queue/orders messaging_system 1/0"]),
+        ("a queue in a database", &[send, "shop client 2^1 db.system=redis"], &["shop->orders messaging_system 1/0", "shop->redis database 1/0"]),
+        ("a consumer below a server span", &["shop server 2^1", "mail consumer 3^2", "mail consumer 4^2"], &["shop->mail 1/0", "user->shop virtual_node 1/0"]),
         ("an acknowledgement", &["mail client 2 messaging.operation.type=settle server.address=kafka"], &[]),
         ("poll and process", &[send, "mail client 2 link=1 messaging.operation.type=receive", "mail consumer 3^1 link=1"], direct),
         ("the same without the producer", &["mail client 2 link=1 messaging.operation.type=receive messaging.system=kafka", "mail consumer 3^1 link=1 messaging.system=kafka"], &["kafka->mail messaging_system 1/0"]),
