@@ -24,6 +24,9 @@ use crate::tables::Tables;
 /// counts as a rounding error. Merging buckets changes the order of the additions.
 const ROUNDING: f64 = 1e-13;
 
+/// The largest rounding error of a whole count that was added to a fractional total of up to 10^12.
+const MAX_COUNT_ERROR: f64 = 1e-3;
+
 /// Returns what a cumulative registry has counted between two of its snapshots, as a snapshot for
 /// [`Registry::add_increments`](crate::Registry::add_increments) with the header of `later`.
 /// Returns `None` if that is nothing.
@@ -86,6 +89,10 @@ fn subtract_table(table: &mut Table, old: &Table) {
             continue;
         };
         subtract_slot(&mut slot, before, schema, &mut common);
+        if before.head.omits_histograms {
+            // Its histograms had counts that the snapshot lacks.
+            slot.clear_histograms(schema);
+        }
         if !has_changed(&slot, before, schema, &common) {
             leave_out(slot);
         }
@@ -102,7 +109,7 @@ fn subtract_table(table: &mut Table, old: &Table) {
 }
 
 /// Returns whether a slot may contain the counts of an earlier one with its labels. Only ending and
-/// beginning again makes the start later. A replacement under a clock that is behind makes it earlier.
+/// beginning again makes the start later. Merging two slots can make it earlier.
 fn continues(later: &SlotHead, earlier: &SlotHead) -> bool {
     later.started_ms <= earlier.started_ms
 }
@@ -192,35 +199,39 @@ fn subtract_native(
     (from, before): (&NativeColumn, Slot<'_>),
 ) -> Option<()> {
     let (old, old_buckets) = before.native(from);
-    if histogram.restarted_ms > old.restarted_ms {
+    // An overflow series can restart while a replacement merges its earlier counts into it.
+    if histogram.restarted_ms > old.restarted_ms && !before.head.is_overflow {
         return Some(());
     }
     subtract_cells(cells, cells_at(before.row(), &from.cells));
-    let has_whole_weights = matches!(cells, [_, _, fractional] if *fractional == 0.0);
-    // Without fractional weights the histogram is sent as integers, so no rounding error may remain.
-    let rounded = |count: f64| {
-        if has_whole_weights {
-            count.round()
-        } else {
-            count
-        }
-    };
-    if let [_, zero_count, _] = cells {
-        *zero_count = rounded(*zero_count);
-    }
     let mut old_buckets = old_buckets.peekable();
-    if old_buckets.peek().is_none() {
-        return Some(());
-    }
-    let halvings =
-        u8::try_from(old.schema(from.buckets) - histogram.schema(native.buckets)).ok()?;
-    for (key, count) in buckets.iter_mut() {
-        let mut old_count = 0.0;
-        while let Some((_, part)) = old_buckets.next_if(|(old, _)| coarser(*old, halvings) == *key)
-        {
-            old_count += part;
+    if old_buckets.peek().is_some() {
+        let halvings =
+            u8::try_from(old.schema(from.buckets) - histogram.schema(native.buckets)).ok()?;
+        for (key, count) in buckets.iter_mut() {
+            let mut old_count = 0.0;
+            while let Some((_, part)) =
+                old_buckets.next_if(|(old, _)| coarser(*old, halvings) == *key)
+            {
+                old_count += part;
+            }
+            *count = change(*count, old_count);
         }
-        *count = rounded(change(*count, old_count));
+    }
+    // Without fractional weights the histogram is sent as integers, so no rounding error may remain.
+    if let [_, zero_count, fractional] = cells
+        && *fractional == 0.0
+    {
+        for count in buckets
+            .iter_mut()
+            .map(|(_, count)| count)
+            .chain([zero_count])
+        {
+            if (*count - count.round()).abs() > MAX_COUNT_ERROR {
+                return None;
+            }
+            *count = count.round();
+        }
     }
     buckets.retain(|(_, count)| *count != 0.0);
     (old_buckets.next().is_none() && buckets.iter().all(|(_, count)| *count > 0.0)).then_some(())

@@ -140,6 +140,10 @@ fn move_slot(
     now_ms: i64,
 ) {
     let old = slot.head;
+    let is_collected = old.collected != 0
+        || common
+            .natives()
+            .any(|(from, _)| slot.native(from).0.is_collected);
     let number = match old.is_overflow {
         true => next.readmit_overflow(slot.labels(), old.omits_histograms, limiter, now_ms),
         false => {
@@ -148,27 +152,25 @@ fn move_slot(
             match limiter.without_shares(resolve) {
                 Resolved::Slot(number) => number,
                 // No receiver has seen this series yet, so it can be counted in the overflow series.
-                Resolved::Overflow(number) if old.collected == 0 => number,
+                Resolved::Overflow(number) if !is_collected => number,
                 // The series ends. Its total must not be added to the overflow series, because it has
                 // been reported already.
                 Resolved::Overflow(_) => return,
             }
         }
     };
+    let existing = next.slots.get(number).map(|existing| *existing.head);
+    let existing = existing.filter(|head| head.state == SlotState::Active);
     // Moving does not count as an update, so the slot keeps its age.
-    let updated_ms = match next.slots.get(number).map(|existing| existing.head) {
-        Some(existing) if existing.state == SlotState::Active => {
-            existing.updated_ms.max(old.updated_ms)
-        }
-        _ => old.updated_ms,
-    };
+    let updated_ms = existing.map_or(old.updated_ms, |head| head.updated_ms.max(old.updated_ms));
     let Some(new) = common.add(slot, next, number, limiter, now_ms) else {
         return;
     };
     new.head.updated_ms = updated_ms;
     // The new table can have the label set already, if settings were changed back and forth. The
-    // series then continues as the older of the two.
-    if new.head.started_ms >= old.started_ms {
+    // series then continues as the older of the two. A new slot is never the older one, even if the
+    // clock is behind the start of the series.
+    if existing.is_none() || new.head.started_ms >= old.started_ms {
         new.head.started_ms = old.started_ms;
         for (from, to) in &common.columns {
             if old.collected & from.bit != 0 && from.plain_continues_as(to) {

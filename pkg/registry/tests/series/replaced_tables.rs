@@ -2,6 +2,19 @@
 
 use super::*;
 
+/// Another zero sample would make a receiver count the total again.
+#[test]
+fn series_continues_if_the_clock_is_behind_its_start() {
+    let (registry, table) = registry(0);
+    push(&registry, &table, 100_000, &[("a", "a", 0.1)]);
+    collect(&registry, 100_000);
+    let _table = registry.replace_table(&table, schema_with(vec![1.0]), 90_000);
+    assert_eq!(
+        collect(&registry, 110_000).series["calls_total{v=a}"].len(),
+        1
+    );
+}
+
 #[test]
 fn retired_table_ends_and_another_may_have_its_names() {
     let (registry, table) = registry(0);
