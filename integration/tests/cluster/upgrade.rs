@@ -1,5 +1,6 @@
 //! A rolling upgrade of a cluster from each release to this version, and back.
 
+mod long_gossip;
 mod single_process;
 
 use std::cmp::Ordering;

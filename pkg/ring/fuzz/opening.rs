@@ -1,7 +1,7 @@
 //! The property that the fuzz target and the corpus test check: arbitrary bytes are rejected, and
 //! do not affect the datagrams that a member sends after them.
 
-use spanmill_ring::gossip::frame::{FrameDecoder, FrameEncoder, GossipKeys};
+use spanmill_ring::gossip::frame::{FrameDecoder, FrameEncoder, GossipKeys, Split};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
@@ -22,7 +22,11 @@ pub(crate) fn check(bytes: &[u8]) {
         }
         let mut received = None;
         let mut encoder = FrameEncoder::new(keys, u64::MAX);
-        for datagram in encoder.encode(bytes, NOW_MS).into_iter().flatten() {
+        let Ok(datagrams) = encoder.encode(bytes, Split::ManyParts, NOW_MS) else {
+            assert!(bytes.len() > usize::from(u16::MAX));
+            continue;
+        };
+        for datagram in datagrams {
             received = decoder.decode(&datagram, NOW_MS).ok().flatten();
         }
         assert_eq!(received.as_deref(), Some(bytes));

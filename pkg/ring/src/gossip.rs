@@ -35,6 +35,7 @@ mod encrypted_transport;
 pub(crate) mod failure_detector;
 pub mod frame;
 pub(crate) mod membership;
+mod peer_splits;
 pub(crate) mod seed_nodes;
 mod trailer;
 
@@ -314,8 +315,8 @@ fn warn_alone(resolved: &ResolvedSeeds, shared: &Shared) {
         asked = addresses.join(", "),
         unresolved = resolved.failures.join(", "),
         own = %shared.gossip_address,
-        "no other node answers: check that a node of memberlist.join_members is running, that UDP works \
-         in both directions, and that memberlist.cluster_label and secret_keys are the same; \
-         spanmill_ring_gossip_refused_total counts rejected datagrams"
+        "no other node answers: check that a node of memberlist.join_members is running, and that UDP \
+         datagrams of 1,200 bytes pass in both directions; nodes of earlier versions also need IP \
+         fragments. If a node rejects the gossip of this one, its log has the reason"
     );
 }

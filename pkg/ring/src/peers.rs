@@ -28,8 +28,8 @@ pub enum Isolation {
     Rejected(FrameError),
     /// No seed node responds.
     #[error(
-        "no node of memberlist.join_members responds; check cluster_label, secret_keys and the \
-         clock, or set memberlist.bootstrap on the first node of a cluster"
+        "no node of memberlist.join_members responds; check that they run, that UDP reaches them, and \
+         whether they log rejected gossip, or set memberlist.bootstrap on the first node of a cluster"
     )]
     NoResponse,
     /// The node needs no seed node, but was in a cluster before.

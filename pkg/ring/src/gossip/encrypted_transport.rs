@@ -17,7 +17,8 @@ use strum::IntoEnumIterator as _;
 use telemetry::LogThrottle;
 
 use super::datagram_socket::DatagramSocket;
-use super::frame::{FrameDecoder, FrameEncoder, FrameError, GossipKeys, session_and_time};
+use super::frame::{FrameDecoder, FrameEncoder, FrameError, GossipKeys, Split, session_and_time};
+use super::peer_splits::PeerSplits;
 use super::trailer::Trailer;
 use crate::cluster_id::Admission;
 use crate::ring::Shared;
@@ -48,6 +49,7 @@ struct EncryptedSocket {
     /// Authenticates datagrams whose time differs too much. It is separate, so that replayed
     /// datagrams cannot evict sessions from `decoder`.
     stale_decoder: FrameDecoder,
+    splits: PeerSplits,
     session: u64,
     /// The timestamp of the last datagram, if a rejection has to be sent to its sender.
     rejection_due: Option<u64>,
@@ -67,6 +69,7 @@ impl Transport for EncryptedTransport {
             stale_decoder: FrameDecoder::new(self.keys.clone()),
             shared: self.shared.clone(),
             session: self.session,
+            splits: PeerSplits::default(),
             rejection_due: None,
             buffer: vec![0; MAX_DATAGRAM],
             logged: logged.collect(),
@@ -119,16 +122,20 @@ impl EncryptedSocket {
         message: &ChitchatMessage,
         header_ms: u64,
     ) -> anyhow::Result<()> {
+        let is_syn = matches!(message, ChitchatMessage::Syn { .. });
         let mut message = message.serialize_to_vec();
         let trailer = Trailer {
             cluster: self.shared.peers.lock().cluster_id(),
             time_ms: self.shared.clock.unix_millis(),
+            split: Split::ManyParts,
         };
         trailer.append_to(&mut message);
-        for datagram in self.encoder.encode(&message, header_ms)? {
-            match self.socket.send_to(&datagram, to).await {
-                Ok(bytes) => self.shared.metrics.sent(bytes),
-                Err(error) => tracing::debug!(%to, %error, "cannot send gossip"),
+        for split in self.splits.choose(to, message.len(), is_syn) {
+            for datagram in self.encoder.encode(&message, *split, header_ms)? {
+                match self.socket.send_to(&datagram, to).await {
+                    Ok(bytes) => self.shared.metrics.sent(bytes),
+                    Err(error) => tracing::debug!(%to, %error, "cannot send gossip"),
+                }
             }
         }
         Ok(())
@@ -157,6 +164,8 @@ impl EncryptedSocket {
             return Ok(None);
         };
         let (message, trailer) = parse(&bytes)?;
+        let split = trailer.map_or(Split::FewParts, |trailer| trailer.split);
+        self.splits.record(from, split);
         let cluster = trailer.map(|trailer| trailer.cluster);
         let time_ms = trailer.map_or(sent_ms as i64, |trailer| trailer.time_ms);
         let admission = self

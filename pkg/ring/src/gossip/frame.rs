@@ -30,10 +30,15 @@ const VERSION: u8 = 1;
 const HEADER: usize = 36;
 /// The length of the tag in bytes.
 const TAG: usize = 16;
-/// The longest body in bytes, so that a datagram stays below the limit of UDP, 65,507 bytes.
-const MAX_BODY: usize = 60_000;
-/// The most datagrams of a message. chitchat's messages have at most 65,510 bytes, which takes two.
-const MAX_PARTS: usize = 4;
+/// The longest datagram in bytes that needs no IP fragments, which some networks drop. It fits the
+/// smallest MTU of IPv6, 1,280 bytes: <https://www.rfc-editor.org/rfc/rfc9000#section-14>.
+const MAX_DATAGRAM: usize = 1_200;
+/// The body of such a datagram in bytes.
+const MAX_BODY: usize = MAX_DATAGRAM - HEADER - TAG;
+/// The most datagrams of a message. chitchat's messages have at most 65,510 bytes, which takes 58.
+const MAX_PARTS: usize = 64;
+/// The most datagrams of a message that earlier versions accept. They may have any length.
+const FEW_PARTS: usize = 4;
 /// The largest difference between the clocks of two nodes, in milliseconds. It limits how long a
 /// recorded datagram can be replayed to a node that has restarted, and does not remember earlier
 /// datagrams.
@@ -52,6 +57,15 @@ pub struct GossipKeys {
 struct GossipKey {
     id: u32,
     key: LessSafeKey,
+}
+
+/// How a message is split into datagrams. It makes a difference only for long messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Split {
+    /// Datagrams that need no IP fragments.
+    ManyParts,
+    /// At most four datagrams, for earlier versions.
+    FewParts,
 }
 
 /// Encodes messages as datagrams.
@@ -167,6 +181,13 @@ impl GossipKey {
     }
 }
 
+impl Split {
+    /// Returns whether the datagrams of a message of `length` bytes depend on the split.
+    pub(super) fn matters_for(length: usize) -> bool {
+        length > FEW_PARTS * MAX_BODY
+    }
+}
+
 impl FrameEncoder {
     /// Creates an encoder for a sender. `session` must be random.
     pub fn new(keys: GossipKeys, session: u64) -> Self {
@@ -181,14 +202,22 @@ impl FrameEncoder {
     ///
     /// # Errors
     ///
-    /// [`MessageTooLong`] if it needs more than four datagrams.
-    pub fn encode(&mut self, message: &[u8], now_ms: u64) -> Result<Vec<Vec<u8>>, MessageTooLong> {
-        let parts = message.len().div_ceil(MAX_BODY).max(1);
-        if parts > MAX_PARTS {
-            let length = message.len();
+    /// [`MessageTooLong`] if it is longer than any message of chitchat.
+    pub fn encode(
+        &mut self,
+        message: &[u8],
+        split: Split,
+        now_ms: u64,
+    ) -> Result<Vec<Vec<u8>>, MessageTooLong> {
+        let length = message.len();
+        if length > MAX_PARTS * MAX_BODY {
             return Err(MessageTooLong { length });
         }
-        let count = parts as u8;
+        let body_length = match split {
+            Split::ManyParts => MAX_BODY,
+            Split::FewParts => MAX_BODY.max(length.div_ceil(FEW_PARTS)),
+        };
+        let count = length.div_ceil(body_length).max(1) as u8;
         if self.counter > u32::MAX - MAX_PARTS as u32 {
             // A nonce may be used only once, so a new session begins before the counter overflows.
             // Another sender is as unlikely to have its number as it was for this one.
@@ -196,7 +225,7 @@ impl FrameEncoder {
             self.counter = 0;
         }
         let empty: &[u8] = &[];
-        let bodies = message.chunks(MAX_BODY);
+        let bodies = message.chunks(body_length);
         let bodies = bodies.chain(message.is_empty().then_some(empty));
         Ok((0..count)
             .zip(bodies)
@@ -254,6 +283,10 @@ impl FrameDecoder {
         let (head, rest) = datagram.split_first_chunk::<HEADER>().ok_or(unknown)?;
         let header = Header::read(head).ok_or(unknown)?;
         let (body, tag) = rest.split_last_chunk::<TAG>().ok_or(unknown)?;
+        // Bounds the memory of incomplete messages.
+        if usize::from(header.parts) > FEW_PARTS && body.len() > MAX_BODY {
+            return Err(unknown);
+        }
         if header.label_hash != self.keys.label_hash {
             return Err(FrameError::OtherCluster);
         }

@@ -1,15 +1,18 @@
-//! The trailer of a gossip message: the sender's cluster id and time.
+//! The trailer of a gossip message: the sender's cluster id and time, and the datagrams that it accepts.
 //!
 //! ```text
-//! version u8 | final u8 | cluster id u64 | time i64
+//! version u8 | final u8 | cluster id u64 | time i64 | flags u8, optional
 //! ```
 //!
 //! It follows chitchat's message, so older versions of spanmill ignore it. Later versions may append
 //! fields.
 
+use super::frame::Split;
 use crate::cluster_id::{ClaimedId, ClusterId};
 
 const VERSION: u8 = 1;
+/// The flag of a sender that accepts [`Split::ManyParts`].
+const MANY_PARTS: u8 = 1;
 
 /// The fields after a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +20,8 @@ pub(super) struct Trailer {
     pub(super) cluster: ClaimedId,
     /// The sender's wall clock, in milliseconds since the Unix epoch.
     pub(super) time_ms: i64,
+    /// How to split messages to the sender.
+    pub(super) split: Split,
 }
 
 impl Trailer {
@@ -24,6 +29,7 @@ impl Trailer {
         message.extend([VERSION, u8::from(self.cluster.is_final)]);
         message.extend(self.cluster.id.0.to_be_bytes());
         message.extend(self.time_ms.to_be_bytes());
+        message.extend((self.split == Split::ManyParts).then_some(MANY_PARTS));
     }
 
     /// Parses the bytes after a message; `None` if they are not a trailer of this version.
@@ -32,12 +38,17 @@ impl Trailer {
             return None;
         };
         let (id, rest) = rest.split_first_chunk()?;
+        let (time_ms, rest) = rest.split_first_chunk()?;
         Some(Self {
             cluster: ClaimedId {
                 id: ClusterId(u64::from_be_bytes(*id)),
                 is_final: *is_final == 1,
             },
-            time_ms: i64::from_be_bytes(*rest.first_chunk()?),
+            time_ms: i64::from_be_bytes(*time_ms),
+            split: match rest {
+                [flags, ..] if flags & MANY_PARTS != 0 => Split::ManyParts,
+                _ => Split::FewParts,
+            },
         })
     }
 }
@@ -55,6 +66,7 @@ mod tests {
                 is_final: true,
             },
             time_ms: 1_700_000_000_000,
+            split: Split::FewParts,
         };
         let mut written = Vec::new();
         trailer.append_to(&mut written);
@@ -63,5 +75,13 @@ mod tests {
             assert_eq!(Trailer::read(&kept), Some(trailer));
         }
         assert_eq!(Trailer::read(&[]), None);
+        let with_flags = Trailer {
+            split: Split::ManyParts,
+            ..trailer
+        };
+        let mut longer = Vec::new();
+        with_flags.append_to(&mut longer);
+        assert_eq!(longer, [written, vec![1]].concat());
+        assert_eq!(Trailer::read(&longer), Some(with_flags));
     }
 }

@@ -70,8 +70,13 @@ impl Cluster {
     pub(crate) fn new(seed: u64, bug: Option<Bug>) -> Self {
         let world = World::new(seed);
         let count = world.number(3, 6);
+        Self::of_size(world, count, bug)
+    }
+
+    /// Creates a cluster with `count` nodes and a spare one.
+    pub(crate) fn of_size(world: Arc<World>, count: u64, bug: Option<Bug>) -> Self {
         let node = |number: u64| Node {
-            id: format!("n-{number}").into(),
+            id: format!("n-{number:02}").into(),
             role: match number {
                 1 => Role::Distributor,
                 _ => Role::Generator,
@@ -146,6 +151,11 @@ impl Cluster {
             state: MemberState::Active,
             started: Instant::now(),
         });
+    }
+
+    /// Returns the ring of a running node.
+    pub(crate) fn ring(&self, number: usize) -> &Ring {
+        &self.nodes[number].process.as_ref().unwrap().ring
     }
 
     fn set_state(&mut self, number: usize, state: MemberState) {
@@ -236,7 +246,7 @@ impl Cluster {
     }
 
     /// Waits until all nodes agree.
-    async fn converge(&mut self) {
+    pub(crate) async fn converge(&mut self) {
         let begin = Instant::now();
         while let Some(disagreement) = self.disagreement() {
             if begin.elapsed() > CONVERGENCE {

@@ -23,6 +23,9 @@ const START_UNIX_NANOS: u64 = 1_700_000_000_000_000_000;
 /// The number of datagrams in the receive buffer of a socket.
 const SOCKET_DATAGRAMS: usize = 1_000;
 
+/// The longest datagram that arrives: IPv6 with an MTU of 1,280, and no fragments.
+const MAX_DATAGRAM: usize = 1_232;
+
 /// A datagram and its sender.
 type Datagram = (Vec<u8>, SocketAddr);
 
@@ -130,6 +133,7 @@ impl DatagramSocket for Socket {
         if let Some(receiver) = receiver
             && !is_broken
             && !is_lost
+            && datagram.len() <= MAX_DATAGRAM
             && !self.is_dead.load(Ordering::SeqCst)
         {
             let (delay, from) = (world.millis(0, 30), self.address);

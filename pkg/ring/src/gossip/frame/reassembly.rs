@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use super::Header;
 
-/// The number of incomplete messages of all senders. 16 messages of four parts take less than 4 MB.
+/// The number of incomplete messages of all senders. Each takes less than 200 kB.
 /// The oldest one is dropped for a new one, because gossip repeats lost messages.
-const MAX_PENDING: usize = 16;
+const MAX_PENDING: usize = 64;
 
 /// Messages with missing parts, oldest first.
 #[derive(Debug, Default)]

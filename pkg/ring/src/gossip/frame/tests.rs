@@ -15,7 +15,11 @@ fn decoder(label: &str, keys: &[[u8; 32]]) -> FrameDecoder {
 }
 
 fn one(encoder: &mut FrameEncoder, message: &[u8]) -> Vec<u8> {
-    let [datagram] = encoder.encode(message, NOW).unwrap().try_into().unwrap();
+    let [datagram] = encoder
+        .encode(message, Split::ManyParts, NOW)
+        .unwrap()
+        .try_into()
+        .unwrap();
     datagram
 }
 
@@ -185,24 +189,43 @@ fn keys_are_rotated_without_downtime_in_three_steps() {
 fn long_message_is_split_and_reassembled_in_any_order() {
     let message: Vec<u8> = (0..65_510_u32).map(|byte| (byte % 251) as u8).collect();
     let (mut encoder, mut decoder) = (encoder("a", &[OLD]), decoder("a", &[OLD]));
-    let other = encoder.encode(&message, NOW).unwrap();
-    let [first, second] = encoder.encode(&message, NOW).unwrap().try_into().unwrap();
-    assert_eq!((first.len(), second.len()), (60_052, 5_562));
-    assert_eq!(decoder.decode(&second, NOW), Ok(None));
-    assert_eq!(decoder.decode(&other[0], NOW), Ok(None));
-    assert_eq!(decoder.decode(&first, NOW), Ok(Some(message)));
+    let other = encoder.encode(&message, Split::ManyParts, NOW).unwrap();
+    let parts = encoder.encode(&message, Split::ManyParts, NOW).unwrap();
+    for (part, other) in parts[1..].iter().rev().zip(&other) {
+        assert_eq!(decoder.decode(part, NOW), Ok(None));
+        assert_eq!(decoder.decode(other, NOW), Ok(None));
+    }
+    assert_eq!(decoder.decode(&parts[0], NOW), Ok(Some(message)));
 }
 
 #[test]
-fn message_of_more_than_four_datagrams_is_rejected() {
-    let rejected = encoder("a", &[]).encode(&vec![0; 240_001], NOW);
-    assert_eq!(rejected, Err(MessageTooLong { length: 240_001 }));
+fn only_long_messages_for_earlier_versions_have_long_datagrams() {
+    for (case, length, split, want) in [
+        ("one full datagram", 1_148, Split::ManyParts, (1, 1_200)),
+        ("longest for all", 4_592, Split::FewParts, (4, 1_200)),
+        ("a byte more", 4_593, Split::ManyParts, (5, 1_200)),
+        ("the same in four", 4_593, Split::FewParts, (4, 1_201)),
+        ("longest", 73_472, Split::ManyParts, (64, 1_200)),
+        ("longest in four", 73_472, Split::FewParts, (4, 18_420)),
+    ] {
+        let (message, mut decoder) = (vec![7; length], decoder("a", &[OLD]));
+        let parts = encoder("a", &[OLD]).encode(&message, split, NOW).unwrap();
+        assert_eq!((parts.len(), parts[0].len()), want, "{case}");
+        let decoded = parts
+            .iter()
+            .find_map(|part| decoder.decode(part, NOW).unwrap());
+        assert_eq!(decoded, Some(message), "{case}");
+    }
+}
+
+#[test]
+fn message_of_more_than_64_short_datagrams_is_rejected() {
+    let rejected = encoder("a", &[]).encode(&vec![0; 73_473], Split::ManyParts, NOW);
+    assert_eq!(rejected, Err(MessageTooLong { length: 73_473 }));
+    let long_part = encoder("a", &[]).datagram(&[0; MAX_BODY + 1], NOW, 0, 5);
     assert_eq!(
-        encoder("a", &[])
-            .encode(&vec![0; 240_000], NOW)
-            .unwrap()
-            .len(),
-        4
+        decoder("a", &[]).decode(&long_part, NOW),
+        Err(FrameError::UnknownFormat)
     );
 }
 

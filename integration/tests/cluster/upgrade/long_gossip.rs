@@ -1,0 +1,41 @@
+//! Releases accept at most four datagrams for a message of gossip. They still get long messages.
+
+use spanmill_integration::binaries::binary;
+use spanmill_integration::{ClusterConfig, Network, Node, Target};
+
+use super::{Release, WITH_HOMES, WITHOUT_HOMES};
+
+#[test]
+fn long_messages_reach_64d62cf7() -> anyhow::Result<()> {
+    change_the_version_of_the_seed_node(WITHOUT_HOMES)
+}
+
+#[test]
+fn long_messages_reach_88b52431() -> anyhow::Result<()> {
+    change_the_version_of_the_seed_node(WITH_HOMES)
+}
+
+/// The seed node contacts no other node at its start, so the other one cannot know its version.
+fn change_the_version_of_the_seed_node(release: Release) -> anyhow::Result<()> {
+    let (released, current) = (release.program()?, binary("spanmill")?);
+    Network::run(async |mut network| {
+        let [g1, g2] = network.add_hosts(["g1", "g2"])?;
+        let config = ClusterConfig::seeded_by(&[&g1]);
+        let mut seed = Node::new(g1, Target::Generator, &config)?;
+        // With this id, no `Syn` fits four short datagrams.
+        let id = format!(
+            "metrics_generator: {{ring: {{instance_id: {:x<5000}}}}}",
+            "g2"
+        );
+        let mut other = Node::new(g2, Target::Generator, &config.with(&id)?)?;
+        other.begin()?;
+        for program in [&released, &current, &released] {
+            seed.set_program(program);
+            seed.begin()?;
+            seed.wait_for_generators(2).await?;
+            other.wait_for_generators(2).await?;
+            seed.stop().await?;
+        }
+        other.stop().await.map(drop)
+    })
+}
