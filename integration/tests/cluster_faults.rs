@@ -1,8 +1,10 @@
-//! Nodes with a wrong clock, key, address or settings do no harm, and operators see them.
+//! Nodes with a wrong clock, key, address or settings, crash loops and dropped IP fragments do no harm.
 
 #![allow(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+mod crash_loop;
 mod differing_settings;
+mod fragments;
 mod two_clusters;
 mod wrong_clock;
 mod wrong_key;

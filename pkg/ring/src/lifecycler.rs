@@ -3,15 +3,18 @@
 
 use std::time::{Duration, Instant};
 
-use crate::member::{MemberState, Role};
+use crate::member::{Member, MemberState, Role};
 use crate::tokens::TOKENS;
 
 /// The number of tokens that an active generator gets in each step: a quarter of all. So it creates
 /// its first series and connections under a part of the load, and the other generators do not have
 /// to transfer all waiting edges at once.
 const STEP: u16 = TOKENS / 4;
-/// The usual duration of a step.
+/// The duration of a step.
 const STEP_TIME: Duration = Duration::from_secs(1);
+/// How long no other generator has to be active before a quarantine ends early. After a start or a
+/// pause, a node needs some rounds of gossip to see the others.
+const NEEDED_AFTER: Duration = Duration::from_secs(2);
 
 /// The state that this node advertises, and the number of its tokens.
 #[derive(Clone, Debug)]
@@ -21,14 +24,21 @@ pub struct Lifecycler {
     state: MemberState,
     /// The time from which tokens are added in steps.
     since: Instant,
-    /// The duration of a step; not zero.
-    step_time: Duration,
+    quarantine: Option<Quarantine>,
     /// Whether it is read-only instead of active.
     is_read_only: bool,
     /// Whether another node with its id started earlier.
     is_duplicate: bool,
     /// Whether it is joining instead of active, because of a fault.
     is_suspended: bool,
+}
+
+/// The time after repeated crashes in which a generator is read-only instead of active.
+#[derive(Clone, Debug)]
+struct Quarantine {
+    until: Instant,
+    /// The time since which this generator could be active, and no other one is.
+    needed_since: Option<Instant>,
 }
 
 impl Lifecycler {
@@ -38,7 +48,7 @@ impl Lifecycler {
             role,
             state: MemberState::Joining,
             since: now,
-            step_time: STEP_TIME,
+            quarantine: None,
             is_read_only: false,
             is_duplicate: false,
             is_suspended: false,
@@ -53,9 +63,41 @@ impl Lifecycler {
         }
     }
 
-    /// Makes the steps longer than the usual second.
-    pub fn set_step_time(&mut self, step_time: Duration) {
-        self.step_time = step_time.max(STEP_TIME);
+    /// Makes the node read-only instead of active, until [`review_quarantine`](Self::review_quarantine)
+    /// finds that the time is over or that no other generator is active.
+    pub fn quarantine(&mut self, until: Instant) {
+        self.quarantine = Some(Quarantine {
+            until,
+            needed_since: None,
+        });
+    }
+
+    /// Ends the quarantine if that is due. It does not begin again when another generator becomes
+    /// active, because two generators in quarantine would keep giving way to each other.
+    pub fn review_quarantine(&mut self, members: &[Member], now: Instant) {
+        let Some(quarantine) = &mut self.quarantine else {
+            return;
+        };
+        let is_needed = self.state == MemberState::Active
+            && !self.is_suspended
+            && !members.iter().any(Member::owns_tokens);
+        quarantine.needed_since = is_needed.then(|| quarantine.needed_since.unwrap_or(now));
+        if now >= quarantine.until {
+            tracing::info!(
+                "this generator has run for longer than before its crashes; it gets tenants again"
+            );
+        } else if quarantine
+            .needed_since
+            .is_some_and(|since| now >= since + NEEDED_AFTER)
+        {
+            tracing::warn!(
+                "no other generator is active; this one gets tenants despite its crashes"
+            );
+        } else {
+            return;
+        }
+        self.quarantine = None;
+        self.since = now;
     }
 
     /// Sets whether the node is read-only instead of active.
@@ -90,15 +132,17 @@ impl Lifecycler {
         }
         let state = match self.state {
             MemberState::Active if self.is_suspended => MemberState::Joining,
-            MemberState::Active if self.is_read_only => MemberState::ReadOnly,
+            MemberState::Active if self.is_read_only || self.quarantine.is_some() => {
+                MemberState::ReadOnly
+            }
             state => state,
         };
         let tokens = match state {
             _ if !self.role.generates() => 0,
             MemberState::Joining => 0,
             MemberState::Active => {
-                let steps = now.saturating_duration_since(self.since).as_nanos()
-                    / self.step_time.as_nanos();
+                let steps =
+                    now.saturating_duration_since(self.since).as_nanos() / STEP_TIME.as_nanos();
                 let steps = u16::try_from(steps).unwrap_or(u16::MAX).saturating_add(1);
                 STEP.saturating_mul(steps).min(TOKENS)
             }
@@ -158,6 +202,32 @@ mod tests {
         node.set_read_only(true, at(20));
         node.set_state(MemberState::Leaving, at(20));
         assert_eq!(node.at(at(20)), (MemberState::Leaving, 512));
+    }
+
+    #[test]
+    fn quarantine_lasts_until_its_end_or_until_no_other_generator_is_active() {
+        for (case, alone, suspended, want) in [
+            ("others are active", 0..0, 0..0, 60),
+            ("the only generator", 0..99, 0..0, 2),
+            ("the others die", 20..99, 0..0, 22),
+            ("the others seem dead after a pause", 20..22, 0..0, 60),
+            ("it finds its cluster late", 0..11, 0..10, 60),
+        ] {
+            let start = Instant::now();
+            let mut node = Lifecycler::new(Role::Generator, start);
+            node.quarantine(start + Duration::from_secs(60));
+            node.set_state(MemberState::Active, start);
+            let first_active = (0..99).find_map(|second| {
+                let now = start + Duration::from_secs(second);
+                let mut other = crate::test_members::generator(1);
+                other.is_alive = !alone.contains(&second);
+                node.set_suspended(suspended.contains(&second), now);
+                node.review_quarantine(&[other], now);
+                let (state, tokens) = node.at(now);
+                (state == MemberState::Active).then_some((second, tokens))
+            });
+            assert_eq!(first_active, Some((want, STEP)), "{case}");
+        }
     }
 
     #[test]

@@ -247,9 +247,9 @@ impl Ring {
         self.change_lifecycle(|lifecycler, now| lifecycler.set_state(state, now));
     }
 
-    /// Sets the time between the steps in which a generator gets its tokens. At first it is one second.
-    pub fn set_step_time(&self, step_time: Duration) {
-        self.0.own.lock().lifecycler.set_step_time(step_time);
+    /// Keeps this generator read-only for some time, or until no other one is active.
+    pub fn quarantine(&self, duration: Duration) {
+        self.change_lifecycle(|lifecycler, now| lifecycler.quarantine(now + duration));
     }
 
     /// Sets whether this node is read-only instead of active, as an operator requested.
@@ -432,6 +432,7 @@ impl Shared {
         self.metrics.own(state, tokens, duplicate.is_some());
         self.metrics.members(&members, desired_generators(&members));
         self.metrics.protocol(common_protocol(&members));
+        self.own.lock().lifecycler.review_quarantine(&list, now);
         self.members.store(Arc::new(members));
         if self.view.placement().members() != list {
             self.metrics.changes.inc();

@@ -1,8 +1,7 @@
-//! Slow start after repeated crashes. Each crash loses the spans since a collection, so a generator in a crash
-//! loop gets its tenants later and later.
+//! Detects a crash loop. Each crash loses the spans since a collection, so after repeated crashes a generator is
+//! in quarantine: it gets no tenants until it has run for longer than it used to.
 //!
-//! The file `running` exists from a start to a planned stop. It has the number of starts without such a stop, and
-//! the time of the last one.
+//! The file `running` exists from a start to a planned stop, and has the numbers of [`Starts`].
 
 use std::fs;
 use std::path::Path;
@@ -10,34 +9,81 @@ use std::time::Duration;
 
 const FILE: &str = "running";
 
-/// A crash after a longer run does not belong to a crash loop, in milliseconds.
-const STABLE_AFTER_MS: u64 = 10 * 60_000;
+/// The time after a start, or after its quarantine, from which a crash does not belong to a crash loop.
+const STABLE_AFTER: Duration = Duration::from_secs(10 * 60);
 
-/// The time for each quarter of the traffic after the second crash. It doubles with each further one.
-const FIRST_STEP_TIME: Duration = Duration::from_secs(5);
+/// The number of crashes in a row that make a crash loop.
+const LOOP_CRASHES: u64 = 2;
 
-/// The longest time for each quarter. All steps together are shorter than a stable run.
-const MAX_STEP_TIME: Duration = Duration::from_secs(120);
+/// The shortest quarantine.
+const MIN_QUARANTINE: Duration = Duration::from_secs(10);
 
-/// Records a start. Returns the time between the steps in which the generator should get its tokens; zero for
-/// the usual time.
-pub(super) fn record_start(directory: &Path, now_ms: u64) -> Duration {
+/// The longest quarantine. If a generator crashes only once it has tenants, each one is twice as long as the last.
+const MAX_QUARANTINE: Duration = Duration::from_secs(60 * 60);
+
+/// The starts since the last planned stop or stable run.
+#[derive(Clone, Copy, Debug)]
+struct Starts {
+    count: u64,
+    /// The time of the last one, in milliseconds since the Unix epoch.
+    last_ms: u64,
+    /// The longest time between two of them, in milliseconds. No run was longer.
+    longest_ms: u64,
+}
+
+impl Starts {
+    fn parse(text: &str) -> Option<Self> {
+        let mut numbers = text.split_whitespace().map(|number| number.parse().ok());
+        Some(Self {
+            count: numbers.next()??,
+            last_ms: numbers.next()??,
+            // Earlier versions do not write it.
+            longest_ms: numbers.next().unwrap_or(Some(0))?,
+        })
+    }
+
+    /// Adds a start after a crash. Returns `None` if the last run was stable.
+    fn after_crash(self, now_ms: u64) -> Option<Self> {
+        let run_ms = now_ms.abs_diff(self.last_ms);
+        let stable_after = self.quarantine().unwrap_or_default() + STABLE_AFTER;
+        (Duration::from_millis(run_ms) < stable_after).then_some(Self {
+            count: self.count.saturating_add(1),
+            last_ms: now_ms,
+            longest_ms: self.longest_ms.max(run_ms),
+        })
+    }
+
+    /// Returns the quarantine after the last start.
+    fn quarantine(self) -> Option<Duration> {
+        // Twice the longest run, because runs vary.
+        let duration = Duration::from_millis(self.longest_ms.saturating_mul(2));
+        (self.count > LOOP_CRASHES).then(|| duration.clamp(MIN_QUARANTINE, MAX_QUARANTINE))
+    }
+}
+
+/// Records a start. Returns how long the generator should get no tenants, if it is in a crash loop.
+pub(super) fn record_start(directory: &Path, now_ms: u64) -> Option<Duration> {
     let path = directory.join(FILE);
-    let crashes =
-        recent_crashes(&fs::read_to_string(&path).unwrap_or_default(), now_ms).unwrap_or(0);
-    // Without the file, the next start is only as fast as usual.
-    let _ = fs::write(path, format!("{} {now_ms}\n", crashes.saturating_add(1)));
-    let Some(doublings) = crashes.checked_sub(2) else {
-        return Duration::ZERO;
-    };
-    let step_time =
-        MAX_STEP_TIME.min(FIRST_STEP_TIME.saturating_mul(2_u32.saturating_pow(doublings)));
-    tracing::warn!(
-        crashes,
-        seconds = 3 * step_time.as_secs(),
-        "this generator has crashed several times in a row; it takes its full share of the traffic slowly"
+    let starts = Starts::parse(&fs::read_to_string(&path).unwrap_or_default())
+        .and_then(|earlier| earlier.after_crash(now_ms))
+        .unwrap_or(Starts {
+            count: 1,
+            last_ms: now_ms,
+            longest_ms: 0,
+        });
+    // Without the file, the next start only counts as the first.
+    let _ = fs::write(
+        path,
+        format!("{} {now_ms} {}\n", starts.count, starts.longest_ms),
     );
-    step_time
+    let quarantine = starts.quarantine()?;
+    tracing::warn!(
+        crashes = starts.count - 1,
+        seconds = quarantine.as_secs(),
+        "this generator has crashed several times in a row; it stays read-only for a while, unless no other \
+         generator is active. A planned restart ends this"
+    );
+    Some(quarantine)
 }
 
 /// Records that the process stops as planned.
@@ -46,26 +92,42 @@ pub(crate) fn record_planned_stop(directory: &Path) {
     let _ = fs::remove_file(directory.join(FILE));
 }
 
-fn recent_crashes(text: &str, now_ms: u64) -> Option<u32> {
-    let (starts, started_ms) = text.trim().split_once(' ')?;
-    let is_recent = now_ms.abs_diff(started_ms.parse().ok()?) < STABLE_AFTER_MS;
-    starts.parse().ok().filter(|_| is_recent)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn start(directory: &Path, second: u64) -> u64 {
+        record_start(directory, second * 1_000).map_or(0, |quarantine| quarantine.as_secs())
+    }
+
     #[test]
-    fn steps_get_longer_with_each_crash_until_a_long_run_or_a_planned_stop() {
+    fn quarantine_outlasts_the_runs_of_a_crash_loop() {
+        for (case, starts, want) in [
+            ("regular", [0, 20, 40, 60, 80], [0, 0, 40, 40, 40]),
+            ("at once", [0, 1, 2, 3, 4], [0, 0, 10, 10, 10]),
+            ("shorter runs", [0, 90, 95, 99, 100], [0, 0, 180, 180, 180]),
+            (
+                "only with tenants",
+                [0, 500, 1_000, 2_500, 6_000],
+                [0, 0, 1_000, 3_000, 3_600],
+            ),
+            ("a stable run", [0, 20, 40, 680, 700], [0, 0, 40, 0, 0]),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            assert_eq!(
+                starts.map(|second| start(directory.path(), second)),
+                want,
+                "{case}"
+            );
+        }
+    }
+
+    #[test]
+    fn crashes_of_an_earlier_version_count_until_a_planned_stop() {
         let directory = tempfile::tempdir().unwrap();
-        let start = |minute: u64| record_start(directory.path(), minute * 60_000).as_secs();
-        assert_eq!(
-            [0, 1, 2, 3, 4, 5, 6, 7, 8].map(start),
-            [0, 0, 5, 10, 20, 40, 80, 120, 120]
-        );
-        assert_eq!([18, 19, 20].map(start), [0, 0, 5]);
+        fs::write(directory.path().join(FILE), "2 10000\n").unwrap();
+        assert_eq!(start(directory.path(), 40), 60);
         record_planned_stop(directory.path());
-        assert_eq!(start(21), 0);
+        assert_eq!(start(directory.path(), 41), 0);
     }
 }
