@@ -140,8 +140,10 @@ impl Cluster {
         let is_open = !settings.bind.ip().is_loopback();
         let of_ring = metrics.ring.clone();
         let ring = Ring::start(settings, identity, clock, of_ring, &background.tasks).await?;
-        if config.target.generates() {
-            ring.set_step_time(crash_loop::record_start(&config.storage.path, now_ms));
+        if config.target.generates()
+            && let Some(duration) = crash_loop::record_start(&config.storage.path, now_ms)
+        {
+            ring.quarantine(duration);
         }
         if ring_config.cluster_seed.is_empty() && is_open {
             tracing::warn!("{MISSING_SEED_WARNING}");
