@@ -291,6 +291,7 @@ impl ServiceGraphs {
         let response = self.roles.response(values);
         let parent_span_id = padded(span.parent_span_id);
         let duration_ns = span.duration_nanos();
+        let is_poll = kind == kind::CONSUMER && self.roles.is_poll(span, values);
         let mut half = HalfEdge {
             trace_id: padded(span.trace_id),
             span_id: padded(span.span_id),
@@ -298,7 +299,12 @@ impl ServiceGraphs {
             role,
             is_messaging,
             shares_id: kind == kind::SERVER && self.roles.shares_id(values),
-            is_poll: kind == kind::CONSUMER && self.roles.is_poll(span, values),
+            is_poll,
+            // The span around a polling loop may never end.
+            has_local_parent: is_poll && span_roles::declares_local_parent(span),
+            is_broker_request: span.kind == kind::CLIENT
+                && role != Role::Client
+                && self.rules.count_unpaired,
             response,
             is_failed: self.roles.is_failed(span, values, response),
             is_sampled: span.is_sampled(),

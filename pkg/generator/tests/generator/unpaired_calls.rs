@@ -13,6 +13,7 @@ use crate::span_pairing::orders;
 
 mod late_spans;
 mod one_trace;
+mod queues;
 mod targets;
 
 fn config(change: impl FnOnce(&mut ServiceGraphsConfig)) -> TenantConfig {

@@ -233,6 +233,14 @@ impl EdgeLabels {
                 | self
                     .is_failed
                     .map_or(0, |is_failed| 0x40 << u8::from(is_failed));
+            if matches!(self.connection, Connection::ToQueue | Connection::FromQueue) {
+                // The queue gets another name, and so another series, when a service takes its name.
+                for (side, bit) in [(&self.client, 0x10), (&self.server, 0x20)] {
+                    if side.as_ref().is_some_and(|side| side.is_queue_name_taken()) {
+                        *last |= bit;
+                    }
+                }
+            }
         }
         KeyHasher::new().key(&bytes)
     }

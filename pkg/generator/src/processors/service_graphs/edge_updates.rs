@@ -86,7 +86,9 @@ impl EdgeUpdates {
         (server, server_labels): (&HalfEdge, &SharedLabels),
         is_first: bool,
     ) {
-        if let Some(history) = &server_labels.parents {
+        if let Some(history) = &server_labels.parents
+            && !server.is_messaging
+        {
             history.note_paired();
         }
         if client.role != Role::Client || client.is_messaging || client.is_database {

@@ -123,10 +123,8 @@ impl Matcher<'_> {
         let has_peer = || !labels.get(super::PEER).is_empty();
         let connection = match half.role {
             Role::Client if half.is_database => Connection::Database,
+            _ if is_same_call => return self.edges.discard(&half, DiscardReason::SameCall),
             Role::Client if has_peer() => Connection::VirtualServer,
-            Role::Server if is_same_call => {
-                return self.edges.discard(&half, DiscardReason::SameCall);
-            }
             Role::Server if half.has_queue => Connection::FromQueue,
             Role::Server if half.is_root => Connection::VirtualClient,
             _ => {

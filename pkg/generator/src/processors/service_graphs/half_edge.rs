@@ -67,7 +67,10 @@ pub(crate) struct HalfEdge {
     pub(crate) shares_id: bool,
     /// Whether the consumer span only asks its queue for messages, unless its parent is a producer.
     pub(crate) is_poll: bool,
-    /// Whether the server span is no call if it stays alone, because another span of its service counts.
+    /// Whether this was a client span that receives, settles or sends a batch of messages. It is known
+    /// only within the span's push.
+    pub(crate) is_broker_request: bool,
+    /// Whether the span is no call if it stays alone, because it is part of another span of its service.
     pub(crate) is_redundant: bool,
     /// Whether its parent is known to be in the same service, and is not its caller.
     pub(crate) has_local_parent: bool,

@@ -33,7 +33,7 @@ const NAMELESS_DATABASE: u8 = 16;
 const SAMPLED: u8 = 32;
 /// The ledger has not counted the span yet.
 const IN_LEDGER: u8 = 64;
-/// The server span is no call if it stays alone. Versions without this flag ignore it.
+/// The span is no call if it stays alone. Versions without this flag ignore it.
 const REDUNDANT: u8 = 128;
 
 impl EdgeStore {

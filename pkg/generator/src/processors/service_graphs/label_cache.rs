@@ -68,7 +68,7 @@ pub(super) enum HalfLabels {
 
 impl LabelCache {
     /// Returns the labels of half-edges. `describe` writes those that the cache does not have.
-    /// With `knowledge`, new labels of server spans get the history of their service.
+    /// With `knowledge`, new labels of server and messaging spans get the history of their service.
     pub(super) fn of(
         &self,
         halves: &[HalfEdge],
@@ -115,9 +115,13 @@ impl LabelCache {
             buffer.clear();
             if describe(half, &mut buffer).is_ok() {
                 let mut labels = SideLabels::new(half.labels, half.role, buffer.finish());
-                let knowledge =
-                    knowledge.filter(|_| half.role == Role::Server && !half.is_messaging);
-                labels.parents = knowledge.map(|it| it.lock().parents.of(labels.service));
+                if let Some(knowledge) = knowledge
+                    && (half.role == Role::Server || half.is_messaging)
+                {
+                    let histories = &mut knowledge.lock().parents;
+                    labels.parents = Some(histories.of(labels.service));
+                    histories.check_queue_name(&labels);
+                }
                 labels.set_shares_ids(self.sharing.read().contains(&labels.sharing_id));
                 place.insert(CacheEntry {
                     labels: Arc::new(labels),

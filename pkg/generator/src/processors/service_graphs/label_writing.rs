@@ -233,12 +233,11 @@ fn queue(edge: &EdgeLabels) -> String {
         return name;
     }
     let name = find([client, server], SPARE_QUEUE).unwrap_or_else(|| NAMELESS_QUEUE.to_owned());
-    // Nodes with one name are one node, so the service would seem to call itself.
-    if client
-        .into_iter()
-        .chain(server)
-        .any(|side| side.name() == name)
-    {
+    // Nodes with one name are one node, so the service would seem to get the calls of the queue.
+    let is_service = |side: &SharedLabels| {
+        side.name() == name || side.is_queue_name_taken() && side.get(SPARE_QUEUE) == name
+    };
+    if client.into_iter().chain(server).any(is_service) {
         return format!("{NAMELESS_QUEUE}/{name}");
     }
     name

@@ -52,6 +52,9 @@ pub(super) fn mark(
         child.has_local_parent = true;
         match (child.role, above.role) {
             _ if !finds_nesting => {}
+            (Role::Client, _) if above.is_broker_request => {
+                child.is_redundant = is_transport_of(child, above);
+            }
             (Role::Client, Role::Client | Role::Internal) => {
                 mark_nested_client(halves, &by_id, [position, parent], trace);
             }
@@ -63,6 +66,14 @@ pub(super) fn mark(
             _ => {}
         }
     }
+}
+
+/// Returns whether a client span only carries the request to a broker that is its parent.
+fn is_transport_of(client: &HalfEdge, request: &HalfEdge) -> bool {
+    let start_ns = client.boundary_ns.saturating_sub(client.duration_ns);
+    // Code that processes the messages afterwards often has the poll as its parent.
+    let is_during_request = start_ns < request.boundary_ns.saturating_add(request.duration_ns);
+    is_during_request && !client.is_database && !client.is_messaging
 }
 
 /// Marks a client span and the client span above it, if only internal spans are between them.

@@ -2,11 +2,15 @@
 //!
 //! A server span without its parent came through a load balancer, or its client span is late. The
 //! first should count at once, and the second should wait. Only the service's history tells them apart.
+//!
+//! The histories are also the list of known services, from which the names of queues must differ.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use hashbrown::HashMap;
+
+use super::side_labels::SideLabels;
 
 /// Parents usually arrive if this many have arrived for each one that has not.
 const USUALLY: u32 = 9;
@@ -17,6 +21,9 @@ const EXTENSIONS_PER_PAIR: u32 = 10;
 
 /// The time after which the counts are halved, in milliseconds.
 const HALF_LIFE_MS: u64 = 10 * 60_000;
+
+/// The number of half-lives for which a service without spans stays known: a day.
+const MAX_IDLE_PERIODS: u32 = 144;
 
 /// The most services with a history that lasts.
 const MAX_SERVICES: usize = 4_096;
@@ -31,6 +38,8 @@ pub(super) struct ParentHistory {
     /// Spans that were kept waiting since a late parent last arrived, and the limit for them.
     extended: AtomicU32,
     max_extended: AtomicU32,
+    /// The half-lives since the service, or a queue with its name, was last in use.
+    idle_periods: AtomicU32,
 }
 
 /// The histories of a tenant's services, by the hashes of their names.
@@ -96,7 +105,18 @@ impl ParentHistories {
         if self.services.len() >= MAX_SERVICES && !self.services.contains_key(&service) {
             return Arc::default();
         }
-        Arc::clone(self.services.entry(service).or_default())
+        let history = self.services.entry(service).or_default();
+        history.idle_periods.store(0, Relaxed);
+        Arc::clone(history)
+    }
+
+    /// Marks the labels of a producer or consumer if its queue has the name of a known service. That
+    /// service then stays known, so that the queue keeps its node however long an outage lasts.
+    pub(super) fn check_queue_name(&self, labels: &SideLabels) {
+        if let Some(history) = labels.queue.and_then(|name| self.services.get(&name)) {
+            history.idle_periods.store(0, Relaxed);
+            labels.mark_queue_name_as_taken();
+        }
     }
 
     /// Halves the counts when that is due, and frees histories that say nothing any more.
@@ -105,11 +125,16 @@ impl ParentHistories {
             return;
         }
         self.halved_ms = Some(now_ms);
+        let has_room = self.services.len() < MAX_SERVICES / 2;
         self.services.retain(|_, history| {
             for count in [&history.paired, &history.abandoned, &history.extended] {
                 count.store(count.load(Relaxed) / 2, Relaxed);
             }
-            history.paired() > 0 || history.abandoned() > 0 || Arc::strong_count(history) > 1
+            if history.paired() > 0 || history.abandoned() > 0 || Arc::strong_count(history) > 1 {
+                history.idle_periods.store(0, Relaxed);
+                return true;
+            }
+            has_room && history.idle_periods.fetch_add(1, Relaxed) < MAX_IDLE_PERIODS
         });
     }
 }

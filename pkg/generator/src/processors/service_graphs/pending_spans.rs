@@ -43,7 +43,8 @@ pub(super) mod flag {
     /// of the server span.
     pub(crate) const SHARES_ID: u32 = 1 << 14;
     /// Another span of the service was matched with the same client span. This one waits in case
-    /// the client span is sent again. Redundant nested consumers have this flag, too.
+    /// the client span is sent again. Redundant nested consumers have this flag, too, and so have
+    /// client spans below a poll.
     pub(crate) const DUPLICATE_CALL: u32 = 1 << 15;
     /// `wait` is over, and the span is kept for a late counterpart.
     pub(crate) const LATE: u32 = 1 << 16;
@@ -270,11 +271,12 @@ impl PendingSpan {
         self.role() == Role::Server && self.has(flag::COUNTED_ALONE)
     }
 
-    /// Returns whether this is a server span that is no call if it stays alone, because another span
-    /// of its service counts.
+    /// Returns whether the span is no call if it stays alone, because it is part of another span of
+    /// its service.
     pub(super) fn is_redundant(&self) -> bool {
         let is_request = self.role() == Role::Server && !self.has(flag::MESSAGING);
-        self.has(flag::DUPLICATE_CALL) || is_request && self.has(flag::LOCAL_PARENT)
+        self.has(flag::DUPLICATE_CALL)
+            || (is_request || self.has(flag::POLL)) && self.has(flag::LOCAL_PARENT)
     }
 
     /// Returns the half-edge that this span was created from.
@@ -290,6 +292,7 @@ impl PendingSpan {
             is_nameless_database: self.has(flag::NAMELESS_DATABASE),
             is_root: self.has(flag::ROOT),
             shares_id: false,
+            is_broker_request: false,
             is_poll: self.has(flag::POLL),
             is_redundant: self.has(flag::DUPLICATE_CALL),
             has_local_parent: self.has(flag::LOCAL_PARENT),

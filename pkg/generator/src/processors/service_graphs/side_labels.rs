@@ -39,7 +39,10 @@ pub(crate) struct SideLabels {
     is_sharing_confirmed: AtomicBool,
     /// Only for a client span that has any.
     pub(super) targets: Option<Box<Targets>>,
-    /// Only for a server span, with `count_unpaired_calls`.
+    /// The hash of the spare queue's name, comparable with [`service`](Self::service).
+    pub(super) queue: Option<u32>,
+    is_queue_name_taken: AtomicBool,
+    /// Only for a server, producer or consumer span, with `count_unpaired_calls`.
     pub(super) parents: Option<Arc<ParentHistory>>,
     /// The recent lessons: the last callee in the high half, then 16 bits each for their number in a
     /// row and in all.
@@ -55,7 +58,8 @@ impl SideLabels {
         let name = labels.get(super::SERVICE).unwrap_or_default();
         let kept = labels.get(super::CONSUMED_BY);
         // Without the secret of the process, because the hash is saved and sent to others.
-        let service = xxh3_64(name.as_bytes()) as u32 | 1;
+        let hash = |name: &str| xxh3_64(name.as_bytes()) as u32 | 1;
+        let service = hash(name);
         let targets = (role == Role::Client).then(|| Targets::new(labels, name));
         let mut series_key = key;
         if labels.iter().any(|(name, _)| is_target_label(name)) {
@@ -77,6 +81,8 @@ impl SideLabels {
             shares_ids: AtomicBool::new(false),
             is_sharing_confirmed: AtomicBool::new(false),
             targets: targets.filter(|it| !it.taught.is_empty()).map(Box::new),
+            queue: labels.get(super::SPARE_QUEUE).map(hash),
+            is_queue_name_taken: AtomicBool::new(false),
             parents: None,
             lessons: AtomicU64::new(0),
             text: labels.as_bytes().into(),
@@ -116,6 +122,15 @@ impl SideLabels {
     /// Lets the next calls be lessons again.
     pub(super) fn reset_lessons(&self) {
         self.lessons.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns whether the spare queue is known to have the name of a service.
+    pub(super) fn is_queue_name_taken(&self) -> bool {
+        self.is_queue_name_taken.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn mark_queue_name_as_taken(&self) {
+        self.is_queue_name_taken.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn shares_ids(&self) -> bool {

@@ -21,8 +21,9 @@ impl ServiceGraphs {
     ) -> impl Iterator<Item = HalfEdge> + use<'a> {
         let parent = (half.trace_id, half.parent_span_id);
         let has_parent = half.parent_span_id != [0; 8] && linked(*span).all(|link| link != parent);
-        // Without a parent, this half-edge only lets nested consumers find the span.
-        let parent = (has_parent || half.has_queue).then_some(HalfEdge {
+        // Without a parent, this half-edge only lets nested spans find the span.
+        let is_needed = has_parent || half.has_queue || half.is_broker_request;
+        let parent = is_needed.then_some(HalfEdge {
             parent_span_id: if has_parent {
                 half.parent_span_id
             } else {

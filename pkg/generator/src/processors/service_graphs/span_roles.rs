@@ -22,6 +22,10 @@ pub(super) mod kind {
 const STATUS_UNSET: i32 = 0;
 const STATUS_ERROR: i32 = 2;
 
+/// The bits of `SpanFlags` in OTLP that describe the parent.
+const HAS_IS_REMOTE: u32 = 0x100;
+const IS_REMOTE: u32 = 0x200;
+
 /// The class of the HTTP response that a span has recorded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Response {
@@ -180,6 +184,11 @@ impl SpanRoles {
             (code, _) => code == STATUS_ERROR,
         }
     }
+}
+
+/// Returns whether a span's flags say that its parent is in the same process. Older SDKs do not say.
+pub(super) fn declares_local_parent(span: &Span<'_>) -> bool {
+    span.flags & (HAS_IS_REMOTE | IS_REMOTE) == HAS_IS_REMOTE
 }
 
 #[inline]

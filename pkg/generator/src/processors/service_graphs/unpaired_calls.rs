@@ -48,6 +48,12 @@ impl Matcher<'_> {
         if span.has(flag::FILTERED | flag::SETTLED | flag::DUPLICATE_CALL) {
             return false;
         }
+        if span.has(flag::MESSAGING)
+            && let Some(labels) = &span.labels
+        {
+            // The service may have become known after these labels were cached.
+            knowledge.parents.check_queue_name(labels);
+        }
         match span.role() {
             Role::Client if is_producer => {
                 self.count_alone(position, Connection::ToQueue, None);
