@@ -4,7 +4,8 @@ use spanmill_integration::{ClusterConfig, Network};
 
 use super::{KEY, has_metric, node, push};
 
-const GENERATORS: usize = 14;
+const GENERATORS: usize = 3;
+const DISTRIBUTORS: usize = 13;
 
 #[test]
 fn sixteen_nodes_form_a_cluster_without_ip_fragments() -> anyhow::Result<()> {
@@ -12,11 +13,11 @@ fn sixteen_nodes_form_a_cluster_without_ip_fragments() -> anyhow::Result<()> {
         network.drop("fragments", "ip frag-off & 0x3fff != 0")?;
         // The header of IPv6 would take the other 40 bytes.
         network.drop("mtu", "udp length > 1240")?;
-        let mut hosts = Vec::from(network.add_hosts(["d1", "d2"])?);
-        for number in 1..=GENERATORS {
-            hosts.push(network.add_host(&format!("g{number}"))?);
+        let mut hosts = Vec::from(network.add_hosts(["g1", "g2", "g3"])?);
+        for number in 1..=DISTRIBUTORS {
+            hosts.push(network.add_host(&format!("d{number}"))?);
         }
-        let config = ClusterConfig::seeded_by(&[&hosts[0], &hosts[2]]).with(KEY)?;
+        let config = ClusterConfig::seeded_by(&[&hosts[0], &hosts[3]]).with(KEY)?;
         // So that two CPUs suffice for sixteen debug builds.
         let config = config.with("memberlist: {gossip_interval: 1s}")?;
         let mut nodes = Vec::new();
@@ -35,7 +36,7 @@ fn sixteen_nodes_form_a_cluster_without_ip_fragments() -> anyhow::Result<()> {
             node.wait_for_generators(GENERATORS).await?;
         }
         // It needs the state of all others at once.
-        nodes[5].restart().await?;
+        nodes[1].restart().await?;
         for node in &nodes {
             node.wait_for_generators(GENERATORS).await?;
             has_metric(node, "spanmill_ring_gossip_refused_total", |count| {
@@ -43,7 +44,7 @@ fn sixteen_nodes_form_a_cluster_without_ip_fragments() -> anyhow::Result<()> {
             })
             .await?;
         }
-        push(&nodes[1], 1, "pay").await?;
+        push(&nodes[15], 1, "pay").await?;
         for node in &mut nodes {
             node.kill().await?;
         }
