@@ -53,6 +53,8 @@ fn further_crashes_of_a_former_home_lose_no_span() -> anyhow::Result<()> {
             push(&d1, 2 + requests, "during").await?;
             ensure!(g1.metrics().await?.sum(HOMES, &[]) == 0.0, "{}", g1.log());
         }
+        // With any tokens it would get other tenants.
+        sees_generators(&d1, 2).await?;
         crash_and_start(&mut g1).await?;
         eventually("all spans", || async {
             let query = "sum(traces_spanmetrics_calls_total{span_name='during'})";
