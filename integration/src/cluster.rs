@@ -59,8 +59,9 @@ pub struct Node {
     program: PathBuf,
     /// Additional environment variables, as `NAME=value`.
     environment: Vec<String>,
-    directory: TempDir,
+    /// It is dropped before the directory, because it then prints its log from there.
     process: Option<Process>,
+    directory: TempDir,
     calls: Option<u64>,
 }
 

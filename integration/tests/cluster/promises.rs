@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use spanmill_integration::binaries::binary;
+use spanmill_integration::fake_clock::FakeClock;
 use spanmill_integration::http::client;
 use spanmill_integration::{Network, eventually};
 use tokio::process::Command;
@@ -132,6 +133,21 @@ fn pause_of_the_network_of_the_home_loses_nothing() -> anyhow::Result<()> {
 }
 
 #[test]
+fn home_with_a_wrong_clock_is_replaced() -> anyhow::Result<()> {
+    run(THREE, async |cluster, Roles { home, .. }| {
+        let clock = FakeClock::new()?;
+        cluster.node(home).set_environment(clock.environment());
+        cluster.restart_with(home, "{}").await?;
+        cluster.wait_until_healthy().await?;
+        cluster.only_node_with(HOME_TENANTS, &[home]).await?;
+        clock.set_ahead(7200)?;
+        cluster.counts_after(PROMISED_GAP).await?;
+        clock.set_ahead(0)?;
+        recovers_all_spans(cluster).await
+    })
+}
+
+#[test]
 fn home_with_a_closed_port_stops_no_tenant() -> anyhow::Result<()> {
     run(THREE, async |cluster, Roles { home, holder }| {
         cluster.node(home).host().refuse(GRPC_PORT)?;
@@ -225,10 +241,11 @@ fn two_generators_survive_a_crash_of_the_holder() -> anyhow::Result<()> {
 }
 
 #[test]
-fn home_without_a_majority_continues_when_the_dead_are_forgotten() -> anyhow::Result<()> {
+fn home_without_a_majority_loses_nothing_when_the_dead_are_forgotten() -> anyhow::Result<()> {
     run(THREE, async |cluster, Roles { home, .. }| {
         let verdict = resumes_after_forget(cluster, home).await?;
-        ensure!(verdict.is_complete() && verdict.resets == 0, "{verdict:?}");
+        // Counters may start at 0: the dead were a majority, and could have written later samples.
+        ensure!(verdict.is_complete(), "{verdict:?}");
         Ok(())
     })
 }

@@ -15,7 +15,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use spanmill_integration::fake_clock::FakeClock;
 use spanmill_integration::remote_write_sink::Faults;
-use spanmill_integration::{Network, Node, RemoteWriteSink};
+use spanmill_integration::{Network, Node, RemoteWriteSink, eventually};
 use tempfile::NamedTempFile;
 use tokio::time::sleep;
 
@@ -212,6 +212,11 @@ impl Soak {
         for fault in faults {
             self.repair(fault).await?;
         }
+        for fault in faults {
+            if let Fault::Kill(ids) | Fault::Outage(ids) = fault {
+                self.end_crash_back_off(ids).await?;
+            }
+        }
         self.cluster.wait_until_healthy().await?;
         self.cluster.counts_after(Duration::ZERO).await?;
         self.cluster.judge().await?;
@@ -271,6 +276,24 @@ impl Soak {
             Fault::Freeze(id) => cluster.node(id).signal("CONT").await,
             Fault::Restart(_) | Fault::Kill(_) => Ok(()),
         }
+    }
+
+    /// Restarts generators that are `read_only` after repeated crashes, because that can last an hour.
+    async fn end_crash_back_off(&mut self, ids: &[Id]) -> anyhow::Result<()> {
+        for id in ids {
+            let is_read_only = eventually("a crashed generator to join", || async {
+                let ring = self.cluster.nodes[id].ring().await?;
+                let mut members = ring["members"].as_array().into_iter().flatten();
+                let own = members.find(|member| member["id"] == *id);
+                let state = &own.context("it is not in its own ring")?["state"];
+                ensure!(state != "joining", "{ring:#}");
+                Ok(state == "read_only")
+            });
+            if is_read_only.await? {
+                self.restart(&[id]).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Restarts nodes without waiting, because the other fault can keep them from becoming ready.
