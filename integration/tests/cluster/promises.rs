@@ -134,7 +134,12 @@ fn pause_of_the_network_of_the_home_loses_nothing() -> anyhow::Result<()> {
 
 #[test]
 fn home_with_a_wrong_clock_is_replaced() -> anyhow::Result<()> {
-    run(THREE, async |cluster, Roles { home, .. }| {
+    // Encrypted gossip with a wrong time is rejected, so the home is alone in its ring while gRPC works.
+    let layout = Layout {
+        settings: "memberlist: {secret_keys: [AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=]}",
+        ..THREE
+    };
+    run(layout, async |cluster, Roles { home, .. }| {
         let clock = FakeClock::new()?;
         cluster.node(home).set_environment(clock.environment());
         cluster.restart_with(home, "{}").await?;
