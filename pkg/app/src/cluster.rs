@@ -9,6 +9,7 @@ mod home_calls;
 mod node_channels;
 mod node_client;
 mod node_reporter;
+mod sample_handover;
 mod scrape_proxy;
 
 use std::net::{Ipv4Addr, SocketAddr};
