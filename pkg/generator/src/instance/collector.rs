@@ -64,6 +64,9 @@ pub(crate) struct Collector {
     /// The external labels of the last collection.
     pub(super) labels: Mutex<Option<Vec<(String, String)>>>,
     last_sample_ms: AtomicI64,
+    /// In a cluster: the time of the last collection as the home. Series with later counts do not end, because a
+    /// home can lack a quorum for longer than they take to go stale.
+    pub(super) held_ms: AtomicI64,
     /// The time of the first push since the last collection. 0 if there was none.
     first_push_ms: AtomicI64,
     /// The time of the last activity: the start, or the last collection that followed a push.
@@ -109,6 +112,7 @@ impl Collector {
         Self {
             labels: Mutex::new(None),
             last_sample_ms: AtomicI64::new(newest_ms.unwrap_or(0)),
+            held_ms: AtomicI64::new(i64::MAX),
             first_push_ms: AtomicI64::new(0),
             active_ms: AtomicI64::new(clock.unix_millis()),
             last_scrape_ms: AtomicI64::new(i64::MIN),
@@ -213,7 +217,11 @@ impl Collector {
             // The last values come first. A staleness marker follows a value and does not replace it.
             self.write_samples(source, false, &mut output, metrics);
         }
+        let started_ms = self.clock.corrected_millis();
         let ended = self.write_samples(source, ends, &mut output, metrics);
+        if kind == CollectionKind::Held {
+            self.held_ms.store(started_ms, Ordering::Relaxed);
+        }
         held.extend(output.finish());
         metrics.registry.collected(
             registry.stats(),
@@ -317,7 +325,9 @@ impl Collector {
             exemplars_from_ms: times.exemplars_from_ms,
             idle_since_ms: match ends {
                 true => i64::MAX,
-                false => clock_ms.saturating_sub(stale_ms),
+                false => clock_ms
+                    .saturating_sub(stale_ms)
+                    .min(self.held_ms.load(Ordering::Relaxed)),
             },
             consumers,
         };

@@ -118,6 +118,7 @@ impl Role<'_> {
         let (increments, limits) = (instance.registry(), limits(&instance.config()));
         let now_ms = instance.clock.corrected_millis();
         collector.start_series_after(after_ms.max(now_ms - 1));
+        collector.held_ms.store(0, Ordering::Relaxed);
         instance.role.home_since_ms.store(now_ms, Ordering::Relaxed);
         match state {
             Some(((registry, header), state)) => {
