@@ -103,7 +103,7 @@ pub struct Answer {
     pub published: Option<Version>,
     /// For an invitation: the ancestry of that version. Versions without a roster send none.
     pub ancestry: Option<Vec<Version>>,
-    /// For a claim: its newest mark.
+    /// For a claim: its newest mark. For a probe: that of its newest state.
     pub mark: Mark,
     /// For a claim: its newest state.
     pub state: Option<State>,

@@ -19,6 +19,9 @@ use self::scenario::{Scenario, run};
 
 const SEEDS: Range<u64> = 0..500;
 
+/// Seeds with rare situations: series go stale on a home that is cut off; the answer with a final state is slow.
+const RARE_SEEDS: [u64; 2] = [2076, 2392];
+
 /// A planted bug, by which the simulation is tested itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
@@ -101,7 +104,7 @@ fn seeds() -> Range<u64> {
 
 #[test]
 fn every_tenant_has_one_writer_whatever_happens() {
-    let failed = seeds().filter_map(|seed| {
+    let failed = seeds().chain(RARE_SEEDS).filter_map(|seed| {
         let outcome = run(seed, None);
         if outcome.missing_zeros > 0 {
             println!(

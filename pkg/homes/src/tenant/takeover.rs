@@ -12,7 +12,7 @@ use super::poll::Poll;
 use super::{Role, Step, Vote};
 use crate::host::Event;
 use crate::limits::{HOMELESS_TIME, PATIENCE, REFUSAL_PAUSE, RETRY_PAUSE, STATE_PATIENCE};
-use crate::messages::{Answer, Kind, Mark, Outcome, State, Ticket};
+use crate::messages::{Answer, Kind, Mark, Outcome, State, Ticket, Version};
 use crate::roster::NodeId;
 
 /// The number of terms in an epoch. Those of a later epoch are higher, even if no voter remembers the last one.
@@ -27,6 +27,8 @@ pub(super) struct Probing {
     home: Option<NodeId>,
     /// The generators that others take for the home.
     named: BTreeSet<NodeId>,
+    /// The newest state that a generator has.
+    newest: Version,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -38,6 +40,8 @@ pub(super) struct Claiming {
     has_promised: bool,
     /// Whether a generator knows an earlier term. Only the holder of the copy may have a mark of it.
     has_predecessor: bool,
+    /// The newest state that the probe has found. An older one would not recognize the last pushes.
+    expected: Version,
     /// The highest values in the answers.
     mark: Mark,
     state: Option<State>,
@@ -81,6 +85,7 @@ impl Step<'_> {
                 poll: Poll::new(self.host, self.view, self.now),
                 term: 0,
                 home: None,
+                newest: Version::default(),
                 named: self.usable_home().cloned().into_iter().collect(),
             };
             self.transition("probe", Role::Probing(Box::new(probing)), None);
@@ -110,6 +115,7 @@ impl Step<'_> {
         }
         probing.poll.record(by, &answer, self.now);
         probing.term = probing.term.max(answer.term);
+        probing.newest = probing.newest.max(answer.mark.version);
         if answer.published.is_some() {
             probing.home = Some(by.to_owned());
         }
@@ -158,6 +164,7 @@ impl Step<'_> {
             home: home.clone(),
             has_promised: false,
             has_predecessor: highest > 0,
+            expected: probing.newest,
             mark: Mark::default(),
             state: None,
             horizon_ms: view.horizon_ms,
@@ -215,7 +222,7 @@ impl Step<'_> {
         let is_proven = claiming.state.as_ref().is_some_and(is_newest)
             && view.is_covered_since(mark.epoch, &claiming.poll.accepted);
         let is_in_doubt = !is_proven && (claiming.has_predecessor || mark != Mark::default());
-        let patience = if is_in_doubt {
+        let patience = if is_in_doubt || mark.version < claiming.expected {
             STATE_PATIENCE
         } else {
             PATIENCE

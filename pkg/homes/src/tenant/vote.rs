@@ -44,7 +44,13 @@ impl Step<'_> {
         if let Role::Home(home) = &mut self.tenant.role {
             home.moves_until = self.now + PATIENCE;
         }
-        self.reply(Outcome::Accepted)
+        Answer {
+            mark: self
+                .newest_state()
+                .map(|state| state.mark)
+                .unwrap_or_default(),
+            ..self.reply(Outcome::Accepted)
+        }
     }
 
     pub(super) fn answer_claim(

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Phase;
 use super::agreement::{Acceptor, Motion};
-use crate::limits::{MAX_CLOCK_LEAD_MS, SILENCE};
+use crate::limits::{CLOCK_LEAD_STEP_MS, MAX_CLOCK_LEAD_MS, SILENCE};
 use crate::roster::{NodeId, Roster};
 use crate::view::Peer;
 
@@ -100,6 +100,12 @@ impl Link {
                     self.status = status.clone();
                 }
                 let lead_ms = clock_ms.saturating_sub(now_ms);
+                // A late answer shows too small a lead, so the estimate falls only slowly.
+                let lead_ms = lead_ms.max(
+                    self.clock_lead_ms
+                        .unwrap_or(0)
+                        .saturating_sub_unsigned(CLOCK_LEAD_STEP_MS / 10),
+                );
                 self.clock_lead_ms = Some(if lead_ms <= MAX_CLOCK_LEAD_MS {
                     lead_ms
                 } else {
