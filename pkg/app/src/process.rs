@@ -74,8 +74,8 @@ pub(crate) struct StopLimits {
 /// Time limit for moving service-graph edges to other generators.
 const EDGE_TRANSFER_LIMIT: Duration = Duration::from_secs(5);
 
-/// Time limit for other generators to confirm the last copies and increments.
-const LAST_CALLS_LIMIT: Duration = Duration::from_secs(3);
+/// Time limit for other generators to confirm the last copies and increments, and to get this one's last votes.
+const LAST_CALLS_LIMIT: Duration = Duration::from_secs(15);
 
 /// Time limit for forwarders to send their queues.
 const FORWARDER_LIMIT: Duration = Duration::from_secs(5);

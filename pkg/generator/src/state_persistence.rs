@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use registry::{Registry, Snapshot, SnapshotStats};
 use telemetry::error_chain;
 
-use crate::homes::Homes;
+use crate::homes::{Homes, Voter};
 use crate::instance::{Instance, limits, pause_ms};
 use crate::state_dir::{CONCURRENT_SAVES, LoadError, SaveError, StateDir, StateFile, TenantDir};
 use crate::tenant_instances::Tenants;
@@ -28,11 +28,14 @@ pub struct RestoredStates {
     tenants: Vec<TenantDir>,
     /// Whether the directory could not be listed. Then everything in it is removed.
     is_unlisted: bool,
+    /// `None` outside a cluster.
+    voter: Option<Voter>,
 }
 
 impl RestoredStates {
     /// Removes the saved states. From now on the data is only in memory.
     pub fn remove(self) {
+        self.voter.iter().for_each(Voter::remove_saved_votes);
         let Some(state_dir) = self
             .state_dir
             .filter(|_| self.is_unlisted || !self.tenants.is_empty())
@@ -71,10 +74,8 @@ pub(crate) fn restore(tenants: &Tenants, homes: Option<&Homes>) -> RestoredState
         state_dir: tenants.state_dir.clone(),
         tenants: Vec::new(),
         is_unlisted: false,
+        voter: homes.map(Homes::restore_votes),
     };
-    if let Some(homes) = homes {
-        homes.restore_votes();
-    }
     let Some(state_dir) = &read.state_dir else {
         return read;
     };

@@ -77,6 +77,11 @@ impl TenantDeletion {
             homes.forget(&self.tenant);
         }
         let Some(mut shared) = self.instance.take() else {
+            if self.homes.is_some() {
+                // A copy may still arrive, and must not be continued.
+                self.tenants
+                    .note_deletion(&self.tenant, self.tenants.now_ms());
+            }
             return Ok(None);
         };
         loop {

@@ -180,6 +180,7 @@ impl Voting {
             2 * SILENCE
         };
         self.own.is_generator
+            && !self.gossip.has_wrong_clock
             && !self.status.has_quorum
             && self.now >= self.quorum_changed + patience
     }
@@ -334,6 +335,9 @@ impl Voting {
                     .is_quorum(|id, memory| reached.get(id) == Some(&memory))
             })
         };
+        // It still votes, but gives its tenants away. Gossip cannot tell the others, because they reject it.
+        let stands_back = self.gossip.has_wrong_clock && peers.values().any(|peer| peer.has_quorum);
+        let has_quorum = has_quorum && !stands_back;
         if has_quorum != self.status.has_quorum
             || !has_quorum && self.gossip.phase == Phase::Joining
         {
@@ -416,19 +420,12 @@ impl Voting {
 
     fn take_heartbeats(&mut self) -> Vec<(NodeId, Heartbeat)> {
         let mut heartbeats = std::mem::take(&mut self.outbox);
-        for (id, link) in self
-            .links
-            .iter()
-            .filter(|(_, link)| link.send_at <= self.now)
-        {
+        for (id, link) in self.links.iter().filter(|(_, link)| link.is_due(self.now)) {
             heartbeats.push((id.clone(), self.heartbeat(link.status.roster)));
         }
-        for link in self
-            .links
-            .values_mut()
-            .filter(|link| link.send_at <= self.now)
-        {
+        for link in self.links.values_mut().filter(|link| link.is_due(self.now)) {
             link.send_at = self.now + HEARTBEAT_INTERVAL;
+            link.busy_until = link.send_at;
         }
         heartbeats
     }

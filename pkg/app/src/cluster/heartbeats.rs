@@ -16,7 +16,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tonic::{Code, Status};
 
-use super::home_calls::TICK;
+use super::home_calls::{EXCHANGE, TICK};
 use super::node_channels::{NodeChannels, failure};
 use super::{Cluster, SILENT_ROUNDS, WAITING_WARNING_DELAY};
 use crate::node_rpc::{read, routes_for_nodes, write};
@@ -130,12 +130,20 @@ impl Cluster {
         let active = members.iter().filter(|status| {
             !status.is_self
                 && is_heard(status)
-                && can_vote(status)
+                && (can_vote(status) || status.member.can_be_home && status.member.role.generates())
                 && status.member.state == MemberState::Active
         });
         let mut calls = FuturesUnordered::new();
-        for node in active.map(|status| &status.member) {
-            let call = self.unary(self.clients.channel(node), HEARTBEAT, Bytes::new(), 0);
+        for status in active {
+            let (node, path) = (
+                &status.member,
+                if can_vote(status) {
+                    HEARTBEAT
+                } else {
+                    EXCHANGE
+                },
+            );
+            let call = self.unary(self.clients.channel(node), path, Bytes::new(), 0);
             calls.push(async move { (node, timeout(CALL_TIMEOUT, call).await) });
         }
         let mut reason = None;
@@ -144,6 +152,10 @@ impl Cluster {
                 |_| Some(Status::deadline_exceeded("the call timed out")),
                 Result::err,
             )?;
+            // An earlier version has accepted the credentials, and found no receiver in the empty message.
+            if status.code() == Code::NotFound {
+                return None;
+            }
             // A cluster works without calls to distributors, so a firewall may block them.
             if node.role.generates()
                 || matches!(

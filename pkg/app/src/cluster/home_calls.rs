@@ -183,7 +183,11 @@ impl HomeCalls {
             }
         };
         // The rest is saved, or counted as lost.
-        let _ = timeout(patience, settled).await;
+        if timeout(patience, settled).await.is_err() {
+            tracing::warn!(
+                "the last calls between generators did not end in time, so last samples may be missing; raise shutdown_deadline"
+            );
+        }
         self.group.shutdown.trigger();
         self.group.tasks.join(patience).await;
     }

@@ -352,7 +352,12 @@ async fn downscaled_generator_leaves_no_data_when_its_receiver_never_responds() 
     let at_once = ", remote_write_flush_deadline: 10ms";
     let stays = start(&data[1], &plan("b", &[&goes], at_once)).await;
     eventually("both to know each other", async || {
-        goes.home_calls.as_ref().unwrap().homes.has_successor()
+        let reports = goes.cluster.as_ref().unwrap().ring.reports();
+        let placement = goes.cluster.as_ref().unwrap().ring.view().placement();
+        let voters = reports
+            .iter()
+            .filter(|(_, report)| report.has_quorum == Some(true));
+        voters.count() == 2 && placement.members().iter().all(ring::Member::owns_tokens)
     })
     .await;
     let prepare = "/generator/prepare-downscale";

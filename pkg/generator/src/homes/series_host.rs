@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use homes::{Collection, Event, Host, Increments, Request, Snapshot, Ticket, View};
 use model::{ClockState, TenantId};
+use overrides::Processor;
 use prost::Message as _;
 use proto::cluster::home_request::Kind;
 use proto::cluster::{AppliedIncrements, TenantState};
@@ -136,16 +137,9 @@ impl Host for SeriesHost<'_> {
     }
 
     fn lacks_processors(&self) -> bool {
+        let processors = self.homes.tenants.config_of(self.tenant).processors;
         // Earlier versions do not say whether they have any.
-        !self.view.is_mixed
-            && self
-                .homes
-                .tenants
-                .config_of(self.tenant)
-                .processors
-                .iter()
-                .next()
-                .is_none()
+        !self.view.is_mixed && !processors.iter().any(Processor::makes_series)
     }
 
     fn is_delivered(&self) -> bool {

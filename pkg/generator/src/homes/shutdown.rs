@@ -23,15 +23,6 @@ impl Homes {
         self.state.may_leave_samples.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether another generator can take the tenants of this one.
-    pub fn has_successor(&self) -> bool {
-        let (view, placement) = (self.state.voter.view(), self.state.placement.load());
-        let mut members = placement.members().iter();
-        members.any(|member| {
-            member.owns_tokens() && *member.id != view.id && view.is_usable(&member.id)
-        })
-    }
-
     /// Returns the next home of a tenant whose home this is.
     pub fn successor_of(&self, tenant: &TenantId, now: Instant) -> Option<Member> {
         self.with_tenant(tenant, now, |step| {

@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::awaited::Awaited;
 use super::earlier_buckets::for_any_version;
-use super::{Homes, wire};
+use super::{Homes, Voter, wire};
 use crate::state_dir::{CONCURRENT_SAVES, LoadError, SaveError, StateDir, StateFile, TenantDir};
 
 /// The first bytes of the file `home`. Its version, a checksum and a [`SavedHome`] follow.
@@ -80,13 +80,14 @@ impl Homes {
         self.state.voter.save_votes(votes.collect());
     }
 
-    /// Continues with the votes of the previous process.
-    pub(crate) fn restore_votes(&self) {
+    /// Continues with the votes of the previous process. Returns the voter, which still has their file.
+    pub(crate) fn restore_votes(&self) -> Voter {
         for (tenant, vote) in self.state.voter.take_saved_votes() {
             if let Ok(tenant) = TenantId::parse(&tenant) {
                 self.with_entry(&tenant, |entry| *entry.machine.vote_mut() = vote);
             }
         }
+        self.state.voter.clone()
     }
 
     fn save_generators(&self, state_dir: &StateDir) -> io::Result<()> {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use homes::{Failure, Gossip, Heartbeat, Identity, NodeId, Phase, Sighting, View, Voting};
-use model::Clock;
+use model::{Clock, ClockState};
 use parking_lot::Mutex;
 use ring::{Member, MemberState, Role};
 
@@ -147,9 +147,13 @@ impl Voter {
         self.0.voting.lock().is_needed()
     }
 
-    /// Returns the votes of the previous process, and deletes their file. After a crash it would be outdated.
-    pub(super) fn take_saved_votes(&self) -> Votes {
+    /// Deletes the file with the votes of the previous process. The first new vote makes it outdated.
+    pub(crate) fn remove_saved_votes(&self) {
         self.0.files.iter().for_each(Files::remove_votes);
+    }
+
+    /// Returns the votes of the previous process.
+    pub(super) fn take_saved_votes(&self) -> Votes {
         std::mem::take(&mut self.0.saved_votes.lock())
     }
 
@@ -210,6 +214,7 @@ impl Voter {
             nodes,
             stopped: observation.stopped.clone(),
             forgotten: observation.forgotten.clone(),
+            has_wrong_clock: matches!(self.0.clock.state(), ClockState::Wrong { .. }),
             phase: *self.0.phase.lock(),
             proven_epoch: self.0.proven_epoch.load(Ordering::Relaxed),
         }

@@ -136,8 +136,18 @@ impl<'a> Step<'a> {
     pub fn step_down(&mut self, peer: Option<&str>) {
         if self.tenant.is_home()
             && let Role::Home(mut home) = self.transition("step down", Role::Helper, peer)
-            && let Some(snapshot) = self.host.become_helper()
         {
+            let Some(snapshot) = self.host.become_helper() else {
+                // The tenant was idle or is deleted, so no home needs its copies.
+                let after_all = Version {
+                    term: home.tenure.term(),
+                    number: u64::MAX,
+                };
+                for holder in &home.holders {
+                    self.send(holder, Kind::Forget(after_all), Ticket::None);
+                }
+                return;
+            };
             home.tenure.add(snapshot, home.proven_epoch);
             if home.has_ended {
                 self.report_lost(home.tenure.unwritten_spans());
@@ -153,7 +163,9 @@ impl<'a> Step<'a> {
             return false;
         };
         let is_better = if lacks_processors == self.host.lacks_processors() {
+            // The first generator may decline, and a home that takes no spans must not wait for it.
             self.other_first().is_some_and(|first| first == generator)
+                || !self.order.contains(&self.view.id)
         } else {
             !lacks_processors
         };

@@ -33,6 +33,8 @@ pub struct Gossip {
     pub forgotten: BTreeMap<NodeId, u64>,
     /// The phase of this node.
     pub phase: Phase,
+    /// Whether its clock is wrong, so that it holds its samples.
+    pub has_wrong_clock: bool,
     /// The last epoch in which no home on this node needs the voters of earlier ones.
     pub proven_epoch: u64,
 }

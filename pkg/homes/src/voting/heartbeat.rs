@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Phase;
 use super::agreement::{Acceptor, Motion};
-use crate::limits::{CLOCK_LEAD_STEP_MS, MAX_CLOCK_LEAD_MS, SILENCE};
+use crate::limits::{CLOCK_LEAD_STEP_MS, HEARTBEAT_INTERVAL, MAX_CLOCK_LEAD_MS, SILENCE};
 use crate::roster::{NodeId, Roster};
 use crate::view::Peer;
 
@@ -60,6 +60,8 @@ pub(super) struct Link {
     pub(super) heard_until: Duration,
     pub(super) failure: Option<String>,
     pub(super) send_at: Duration,
+    /// News waits for the answer to the last heartbeat until this time. Otherwise an overload would feed itself.
+    pub(super) busy_until: Duration,
     /// The start of the time in which neither this node nor its peers have reached it.
     pub(super) absent_since: Duration,
     pub(super) clock_lead_ms: Option<i64>,
@@ -78,12 +80,19 @@ impl Status {
 }
 
 impl Link {
+    pub(super) fn is_due(&self, now: Duration) -> bool {
+        now >= self.send_at.max(self.busy_until)
+    }
+
     pub(super) fn record(
         &mut self,
         result: Result<&Heartbeat, &Failure>,
         sent: Duration,
         now_ms: i64,
     ) {
+        if sent + HEARTBEAT_INTERVAL >= self.busy_until {
+            self.busy_until = Duration::ZERO;
+        }
         // Counted from the call, because its answer may have waited while this process was frozen.
         let heard_until = sent + SILENCE;
         if heard_until < self.heard_until {
