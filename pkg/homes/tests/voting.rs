@@ -408,8 +408,8 @@ fn a_minority_with_new_generators_has_no_quorum_in_a_split_of_an_hour() {
             if minute == 15 {
                 for _ in 0..3 {
                     cluster.join(true);
-                    is_majority.push(false);
                 }
+                is_majority.resize(cluster.nodes.len(), false);
             }
             if minute == 30 {
                 cluster.start(2);

@@ -356,7 +356,7 @@ storage: {{path: {}}}",
     assert!(responses[3].1.contains("retryDelay"), "{responses:?}");
     // Runs on its own thread, because it blocks until there is a reader.
     let open = || std::fs::OpenOptions::new().write(true).open(series);
-    let let_go_on = spawn_blocking(move || open().map(drop));
+    let let_go_on = tokio::task::spawn_blocking(move || open().map(drop));
     let process = building.await.unwrap();
     let_go_on.await.unwrap().unwrap();
     process.accept_spans().await;
