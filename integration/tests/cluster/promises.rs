@@ -246,11 +246,15 @@ fn two_generators_survive_a_crash_of_the_holder() -> anyhow::Result<()> {
 }
 
 #[test]
-fn home_without_a_majority_loses_nothing_when_the_dead_are_forgotten() -> anyhow::Result<()> {
+fn home_without_a_majority_keeps_counts_when_the_dead_are_forgotten() -> anyhow::Result<()> {
     run(THREE, async |cluster, Roles { home, .. }| {
         let verdict = resumes_after_forget(cluster, home).await?;
         // Counters may start at 0: the dead were a majority, and could have written later samples.
-        ensure!(verdict.is_complete(), "{verdict:?}");
+        // A copy that was sent to them is in doubt, so the 400 spans of one interval may be reported as lost.
+        ensure!(
+            verdict.missing == 0 && verdict.reported_lost <= 400,
+            "{verdict:?}"
+        );
         Ok(())
     })
 }

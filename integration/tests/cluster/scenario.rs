@@ -74,7 +74,7 @@ pub(super) struct Verdict {
     surplus: u64,
     possibly_duplicated: u64,
     /// Missing spans that no crash explains.
-    missing: u64,
+    pub(super) missing: u64,
     pub(super) reported_lost: u64,
     pub(super) resets: usize,
     falls: Vec<String>,
