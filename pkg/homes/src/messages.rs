@@ -63,7 +63,7 @@ pub struct Request {
     pub epoch: u64,
     /// Whether the sender's settings give the tenant no processor.
     pub lacks_processors: bool,
-    /// What it asks for.
+    /// The requested operation.
     pub kind: Kind,
 }
 

@@ -50,7 +50,7 @@ pub struct Voting {
     now_ms: i64,
 }
 
-/// What a generator must still know after a crash.
+/// The state that a generator keeps on disk, across crashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
     roster: Option<Roster>,

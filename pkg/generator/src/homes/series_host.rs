@@ -21,7 +21,7 @@ use crate::instance::{CollectionKind, HeldSamples, Instance};
 /// How long the home remembers the last increments of a helper in a mixed cluster, in milliseconds.
 const APPLIED_MEMORY_MS: i64 = 60 * 60_000;
 
-/// What the host keeps between steps.
+/// The state of the host between steps.
 #[derive(Debug, Default)]
 pub(super) struct Series {
     /// Scrapes that wait for the next round.

@@ -49,7 +49,7 @@ struct Shared {
     started: Instant,
 }
 
-/// What operators were told last.
+/// The quorum and the failed heartbeats, as last logged.
 #[derive(Debug, Default)]
 struct Health {
     has_quorum: Option<bool>,
