@@ -220,7 +220,8 @@ mod tests {
             (None, None),
             (Some("1-1"), Some(MemberState::ReadOnly)),
             (Some("1-2"), Some(MemberState::ReadOnly)),
-            (Some("2-3"), Some(MemberState::Unknown)),
+            (Some("2-99"), Some(MemberState::ReadOnly)),
+            (Some("98-99"), Some(MemberState::Unknown)),
             (Some("later"), Some(MemberState::Unknown)),
         ] {
             let mut keys = advertised().to_keys();
