@@ -256,6 +256,11 @@ impl Homes {
         self.state.voter.view().own.has_quorum
     }
 
+    /// Drops the unconfirmed samples of a tenant that is being deleted, because they hold its instance.
+    pub(crate) fn release_instance(&self, tenant: &TenantId) {
+        self.with_entry(tenant, |entry| entry.series.drop_unconfirmed());
+    }
+
     /// Deletes the copy and the increments of a tenant that is being deleted.
     pub(crate) fn forget(&self, tenant: &TenantId) {
         let entry = self.state.entries.read().get(tenant).cloned();

@@ -74,10 +74,11 @@ impl TenantDeletion {
     pub fn end_series(&mut self, patience: Duration) -> Result<Option<u64>, TenantDeletionError> {
         let begin = Instant::now();
         if let Some(homes) = &self.homes {
-            homes.forget(&self.tenant);
+            homes.release_instance(&self.tenant);
         }
         let Some(mut shared) = self.instance.take() else {
-            if self.homes.is_some() {
+            if let Some(homes) = &self.homes {
+                homes.forget(&self.tenant);
                 // A copy may still arrive, and must not be continued.
                 self.tenants
                     .note_deletion(&self.tenant, self.tenants.now_ms());
@@ -89,6 +90,10 @@ impl TenantDeletion {
             // References that existed before are dropped when their push or scrape ends.
             match Arc::try_unwrap(shared) {
                 Ok(instance) => {
+                    // Only now, because a deletion that is refused must keep the counts.
+                    if let Some(homes) = &self.homes {
+                        homes.forget(&self.tenant);
+                    }
                     // A home without a quorum may have a successor, which ends the series.
                     let may_write = self.homes.as_ref().is_none_or(Homes::has_quorum);
                     let collected = may_write

@@ -97,7 +97,7 @@ impl Entry {
         run(&mut step)
     }
 
-    /// Deletes all counts, and releases the instance.
+    /// Deletes all counts.
     pub(super) fn forget(&mut self) {
         self.machine.delete_counts();
         self.series = Series::default();

@@ -56,6 +56,13 @@ pub(super) struct SeriesHost<'a> {
     pub(super) now: Duration,
 }
 
+impl Series {
+    /// Drops the samples and scrapes that wait for a quorum. The counts stay in the series.
+    pub(super) fn drop_unconfirmed(&mut self) {
+        (self.held, self.scrapes) = (None, Vec::new());
+    }
+}
+
 impl SeriesHost<'_> {
     /// Returns the instance if it has the tenant's series.
     pub(super) fn home(&self) -> Option<Arc<Instance>> {
@@ -204,7 +211,7 @@ impl Host for SeriesHost<'_> {
     }
 
     fn become_helper(&mut self) -> Option<Snapshot> {
-        (self.series.held, self.series.scrapes) = (None, Vec::new());
+        self.series.drop_unconfirmed();
         let home = self.home()?;
         let (state, spans) = home.role().become_helper();
         Some(self.snapshot_of(&home, state, spans))
