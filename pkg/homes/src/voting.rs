@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use self::agreement::{Acceptor, Proposal};
 pub use self::gossip::{Gossip, Identity, Phase, Sighting};
 pub use self::heartbeat::{Failure, Heartbeat};
-use self::heartbeat::{Link, Status};
+use self::heartbeat::{Link, Status, StatusVersion};
 use crate::limits::{CLOCK_LEAD_STEP_MS, HEARTBEAT_INTERVAL, SETTLING, SILENCE};
 use crate::roster::{NodeId, Roster, Voters};
 use crate::view::View;
@@ -33,7 +33,7 @@ pub struct Voting {
     has_changed: bool,
     gossip: Gossip,
     links: BTreeMap<NodeId, Link>,
-    /// What this node tells the others.
+    /// The status that this node sends to the others.
     status: Status,
     view: Arc<View>,
     proposal: Option<Proposal>,
@@ -102,26 +102,31 @@ impl Voting {
 
     /// Answers the heartbeat of another node.
     pub fn answer(&mut self, heartbeat: Heartbeat) -> Heartbeat {
+        let has_news = heartbeat.has_news();
         let Heartbeat {
             status,
+            is_brief,
+            seen,
             roster,
             motion,
             ..
         } = heartbeat;
-        let known = status.roster;
+        let (sender, known) = (status.id.clone(), status.roster);
         self.adopt_if_better(roster, status.has_quorum);
         let motion = motion.filter(|_| known == self.roster_id());
         let acceptor = motion.map(|motion| self.vote_on(motion));
-        if let Some(link) = self.links.get_mut(&status.id) {
+        if let Some(link) = self.links.get_mut(&sender).filter(|_| !is_brief) {
             // Only answers say which process has the id. Two of them may call.
             if link.status.incarnation == status.incarnation && link.status.serial < status.serial {
                 link.status = status;
             }
         }
-        self.update_view();
+        if has_news {
+            self.update_view();
+        }
         Heartbeat {
             acceptor,
-            ..self.heartbeat(known)
+            ..self.heartbeat(&sender, known, seen)
         }
     }
 
@@ -142,8 +147,10 @@ impl Voting {
                 is_refused: true,
             })
         });
+        let mut has_news = result.as_ref().is_ok_and(Heartbeat::has_news);
         if let Some(link) = self.links.get_mut(by) {
             link.record(result.as_ref(), sent, self.now_ms);
+            has_news |= (self.now < link.heard_until) != self.status.hears.contains_key(by);
         }
         if let Ok(Heartbeat {
             status,
@@ -157,7 +164,9 @@ impl Voting {
                 self.count_vote(by, status.memory, acceptor);
             }
         }
-        self.update_view();
+        if has_news {
+            self.update_view();
+        }
         std::mem::take(&mut self.outbox)
     }
 
@@ -402,10 +411,18 @@ impl Voting {
         }
     }
 
-    /// Returns a heartbeat for a node that has the roster `known`.
-    fn heartbeat(&self, known: Option<(u64, u64)>) -> Heartbeat {
+    /// Returns a heartbeat for a node that has the roster `known`, and has `seen` a status of this one.
+    fn heartbeat(&self, to: &str, known: Option<(u64, u64)>, seen: StatusVersion) -> Heartbeat {
+        let is_brief = seen == self.status.version();
+        let link = self.links.get(to);
         Heartbeat {
-            status: self.status.clone(),
+            status: if is_brief {
+                self.status.without_lists()
+            } else {
+                self.status.clone()
+            },
+            is_brief,
+            seen: link.map(|link| link.status.version()).unwrap_or_default(),
             clock_ms: self.now_ms,
             roster: self
                 .stored
@@ -421,7 +438,10 @@ impl Voting {
     fn take_heartbeats(&mut self) -> Vec<(NodeId, Heartbeat)> {
         let mut heartbeats = std::mem::take(&mut self.outbox);
         for (id, link) in self.links.iter().filter(|(_, link)| link.is_due(self.now)) {
-            heartbeats.push((id.clone(), self.heartbeat(link.status.roster)));
+            heartbeats.push((
+                id.clone(),
+                self.heartbeat(id, link.status.roster, link.seen),
+            ));
         }
         for link in self.links.values_mut().filter(|link| link.is_due(self.now)) {
             link.send_at = self.now + HEARTBEAT_INTERVAL;

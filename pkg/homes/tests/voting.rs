@@ -478,3 +478,20 @@ fn the_roster_comes_to_rest_under_a_lasting_partial_cut() {
         cluster.heal();
     }
 }
+
+#[test]
+fn heartbeats_without_news_do_not_grow_with_the_cluster() {
+    let mut cluster = Cluster::new(1, 30);
+    cluster.run(5 * SECOND);
+    let mut sizes = Vec::new();
+    // Long enough that messages are in transit whenever the simulation stops.
+    cluster.max_delay_ms = 300;
+    cluster.run(SECOND);
+    for (_, message) in cluster.network.values().flatten() {
+        if let Message::Request(heartbeat) | Message::Answer(Ok(heartbeat)) = message {
+            sizes.push(serde_json::to_vec(heartbeat).unwrap().len());
+        }
+    }
+    let largest = sizes.into_iter().max().unwrap();
+    assert!(largest < 320, "{largest} bytes");
+}

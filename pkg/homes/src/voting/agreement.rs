@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Heartbeat, Voting};
+use super::{Heartbeat, StatusVersion, Voting};
 use crate::limits::{PATIENCE, PROPOSAL_DELAY};
 use crate::roster::{NodeId, Roster, Voters};
 
@@ -91,7 +91,7 @@ impl Voting {
             let known = self.links.get(id).and_then(|link| link.status.roster);
             let heartbeat = Heartbeat {
                 motion: Some(motion.clone()),
-                ..self.heartbeat(known)
+                ..self.heartbeat(id, known, StatusVersion::default())
             };
             self.outbox.push((id.clone(), heartbeat));
         }

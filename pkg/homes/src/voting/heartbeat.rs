@@ -11,10 +11,18 @@ use crate::limits::{CLOCK_LEAD_STEP_MS, HEARTBEAT_INTERVAL, MAX_CLOCK_LEAD_MS, S
 use crate::roster::{NodeId, Roster};
 use crate::view::Peer;
 
+/// The incarnation and the serial number of a status.
+pub(super) type StatusVersion = (u64, u64);
+
 /// A call between two nodes, or its answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     pub(super) status: Status,
+    /// Whether the status lacks its lists, because the receiver has it already. So the size of a heartbeat without
+    /// news does not depend on the number of generators.
+    pub(super) is_brief: bool,
+    /// The version of the receiver's status that the sender has.
+    pub(super) seen: StatusVersion,
     pub(super) clock_ms: i64,
     /// The sender's roster, if the receiver may have another one.
     pub(super) roster: Option<Roster>,
@@ -56,6 +64,8 @@ pub(super) struct Status {
 #[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) status: Status,
+    /// The version of this node's status that it has.
+    pub(super) seen: StatusVersion,
     /// The time until which its last answer counts.
     pub(super) heard_until: Duration,
     pub(super) failure: Option<String>,
@@ -67,7 +77,28 @@ pub(super) struct Link {
     pub(super) clock_lead_ms: Option<i64>,
 }
 
+impl Heartbeat {
+    /// Returns whether it may change anything but the time of a link.
+    pub(super) fn has_news(&self) -> bool {
+        !self.is_brief || self.roster.is_some() || self.motion.is_some() || self.acceptor.is_some()
+    }
+}
+
 impl Status {
+    pub(super) fn version(&self) -> StatusVersion {
+        (self.incarnation, self.serial)
+    }
+
+    pub(super) fn without_lists(&self) -> Self {
+        Self {
+            id: self.id.clone(),
+            zone: self.zone.clone(),
+            hears: BTreeMap::new(),
+            reaches: Vec::new(),
+            ..*self
+        }
+    }
+
     pub(super) fn as_peer(&self) -> Peer {
         Peer {
             incarnation: self.incarnation,
@@ -100,12 +131,16 @@ impl Link {
         }
         match result {
             Ok(Heartbeat {
-                status, clock_ms, ..
+                status,
+                is_brief,
+                seen,
+                clock_ms,
+                ..
             }) => {
-                (self.heard_until, self.failure) = (heard_until, None);
-                if status.incarnation != self.status.incarnation
-                    || status.serial > self.status.serial
-                {
+                (self.heard_until, self.failure, self.seen) = (heard_until, None, *seen);
+                let is_newer = status.incarnation != self.status.incarnation
+                    || status.serial > self.status.serial;
+                if is_newer && !is_brief {
                     self.status = status.clone();
                 }
                 let lead_ms = clock_ms.saturating_sub(now_ms);

@@ -19,7 +19,7 @@ pub(crate) struct Sample {
     pub(crate) value: Spans,
 }
 
-/// What one step has done outside its generator.
+/// The effects of one step outside its generator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Effects {
     pub(crate) requests: Vec<(usize, Request, Ticket)>,

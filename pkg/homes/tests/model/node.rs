@@ -24,7 +24,7 @@ pub(crate) struct Process {
     pub(crate) is_dead: bool,
 }
 
-/// What heartbeats would tell a generator.
+/// The knowledge that heartbeats would give a generator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     pub(crate) processes: [Process; 3],
