@@ -250,11 +250,31 @@ fn home_without_a_majority_keeps_counts_when_the_dead_are_forgotten() -> anyhow:
     run(THREE, async |cluster, Roles { home, .. }| {
         let verdict = resumes_after_forget(cluster, home).await?;
         // Counters may start at 0: the dead were a majority, and could have written later samples.
-        // A copy that was sent to them is in doubt, so the 400 spans of one interval may be reported as lost.
+        // A copy that was sent to them is in doubt, so the spans of one interval may be reported as lost.
         ensure!(
-            verdict.missing == 0 && verdict.reported_lost <= 400,
+            verdict.missing == 0 && verdict.reported_lost <= INTERVAL_SPANS,
             "{verdict:?}"
         );
+        Ok(())
+    })
+}
+
+#[test]
+fn spans_from_an_outage_of_the_majority_count_when_it_returns() -> anyhow::Result<()> {
+    run(THREE, async |cluster, Roles { home, .. }| {
+        let dead = cluster.generators_except(&[home]);
+        cluster.wait_for_backlog(INTERVAL_SPANS).await?;
+        cluster.crash(&dead).await?;
+        reports_no_majority(cluster, home).await?;
+        sleep(5 * INTERVAL).await;
+        for id in dead {
+            cluster.restart_with(id, "{}").await?;
+        }
+        cluster.wait_until_healthy().await?;
+        cluster.counts_after(Duration::ZERO).await?;
+        let verdict = cluster.judge().await?;
+        // Only a copy that was sent during the crash is in doubt.
+        ensure!(verdict.reported_lost <= INTERVAL_SPANS, "{verdict:?}");
         Ok(())
     })
 }

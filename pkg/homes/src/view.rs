@@ -78,6 +78,16 @@ impl View {
         self.is_mixed || epoch == 0 || self.roster.as_ref().is_some_and(covers)
     }
 
+    /// Returns whether it has a quorum, but the generators within reach may not know of every write since an epoch.
+    /// That follows a crash of the majority.
+    pub(crate) fn has_doubt_since(&self, epoch: u64) -> bool {
+        let reached = self.peers.iter().chain([(&self.id, &self.own)]);
+        let reached = reached.map(|(id, peer)| (id.clone(), peer.memory));
+        self.own.has_quorum
+            && epoch != self.epoch()
+            && !self.is_covered_since(epoch, &reached.collect())
+    }
+
     /// Returns whether an epoch is so old that voters may have deleted their votes of it.
     pub(crate) fn has_dropped(&self, epoch: u64) -> bool {
         !self.is_mixed

@@ -195,6 +195,15 @@ impl<'a> Step<'a> {
     }
 
     pub(super) fn advance_home(&mut self) {
+        // No round could succeed. Its copy would only put all counts of the outage in doubt.
+        if let Role::Home(home) = &self.tenant.role
+            && self.view.has_doubt_since(home.proven_epoch)
+        {
+            if self.view.is_settled {
+                self.step_down(None);
+            }
+            return;
+        }
         let holders = self.holders();
         self.start_round(&holders);
         self.advance_round(&holders);
@@ -294,7 +303,7 @@ impl<'a> Step<'a> {
         if poll.has_quorum(view) && view.is_covered_since(home.proven_epoch, &poll.accepted) {
             self.publish(state.mark);
         } else if poll.is_over(view, STATE_PATIENCE, now) && view.is_settled {
-            // The missing voters could have elected another home.
+            // The voters that do not answer could have elected another home.
             self.step_down(None);
         } else {
             poll.ask(

@@ -83,7 +83,7 @@ impl Tenure {
             .map_or(0, |last| last.spans.saturating_sub(self.written_spans))
     }
 
-    fn state(&self, number: u64) -> Option<&State> {
+    pub(super) fn state(&self, number: u64) -> Option<&State> {
         self.states
             .iter()
             .find(|state| state.mark.version.number == number)

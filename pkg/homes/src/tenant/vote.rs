@@ -11,7 +11,7 @@ use crate::limits::{COPY_LIFETIME, PATIENCE, RETRY_PAUSE};
 use crate::messages::{Answer, Mark, Outcome, State, Version};
 use crate::roster::NodeId;
 
-/// What a generator has told others about a tenant, and must remember for as long as it has the same memory.
+/// The promises of a generator about a tenant. It must remember them for as long as it has the same memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Vote {
     /// The last epoch in which it was used.
@@ -68,7 +68,7 @@ impl Step<'_> {
         }
         self.follow(sender, term);
         self.tenant.invite_at = self.now + RETRY_PAUSE;
-        let state = self.newest_state().cloned();
+        let state = self.state_for_claim().cloned();
         self.note_shared(state.as_ref());
         Answer {
             mark: self.tenant.vote.mark,
@@ -139,6 +139,20 @@ impl Step<'_> {
             .and_then(|tenure| tenure.states.last());
         let copy = self.tenant.copy.as_ref().map(|copy| &copy.state);
         own.into_iter().chain(copy).max_by_key(|state| state.mark)
+    }
+
+    /// Returns the newest state, unless the candidate will probably start at 0. Then counts that no other generator
+    /// has received stay here, so that they are not in doubt and can become increments.
+    fn state_for_claim(&self) -> Option<&State> {
+        let newest = self.newest_state()?;
+        let own = self.tenant.tenures.last();
+        match own.filter(|tenure| tenure.term() == newest.mark.version.term) {
+            Some(tenure) if self.view.has_doubt_since(newest.mark.epoch) => {
+                // The state with the number 0 has the mark of its parent.
+                tenure.state(tenure.shared).filter(|_| tenure.shared > 0)
+            }
+            _ => Some(newest),
+        }
     }
 
     /// Returns whether it has a copy whose home cannot write.
