@@ -105,6 +105,28 @@ fn prometheus_gets_all_spans_although_the_home_lacks_the_processors() -> anyhow:
 }
 
 #[test]
+fn generator_without_the_processors_does_not_succeed_a_crashed_home() -> anyhow::Result<()> {
+    Network::run(async |mut network| {
+        let (prometheus, receiver) = start_prometheus(&network).await?;
+        let mut nodes = start(&mut network, &receiver).await?;
+        has_spans(&prometheus, 100).await?;
+        // The holder of the copy is the next in the tenant's order.
+        if sum(&nodes[1..2], "generator_home_copy_bytes", &[]).await? == 0.0 {
+            nodes.swap(1, 2);
+        }
+        ensure!(sum(&nodes[1..2], "generator_home_copy_bytes", &[]).await? > 0.0);
+        fs::write(nodes[1].directory().join("overrides.yaml"), NO_OVERRIDES)?;
+        reaches(&nodes[2..3], "ring_members_with_other_settings", 1.0).await?;
+        nodes[0].kill().await?;
+        nodes[3].wait_for_generators(2).await?;
+        // Time for a takeover and a collection, which would end the series.
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        push(&nodes[3], Some("counted"), 2).await?;
+        has_spans(&prometheus, 200).await
+    })
+}
+
+#[test]
 fn spans_avoid_the_home_only_if_another_generator_has_processors() -> anyhow::Result<()> {
     Network::run(async |mut network| {
         let nodes = start(&mut network, "{}").await?;

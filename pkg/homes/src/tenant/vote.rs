@@ -38,7 +38,10 @@ impl Step<'_> {
     pub(super) fn answer_probe(&mut self, sender: &str, lacks_processors: bool) -> Answer {
         let is_claiming =
             matches!(&self.tenant.role, Role::Claiming(claiming) if claiming.is_in_time(self.now));
-        if is_claiming || self.keeps_tenant_from(sender, lacks_processors) {
+        // The sender would end the series. This generator continues them once it has counts.
+        let is_fitter =
+            lacks_processors && !self.host.lacks_processors() && self.order.contains(&self.view.id);
+        if is_claiming || is_fitter || self.keeps_tenant_from(sender, lacks_processors) {
             return self.reply(Outcome::Occupied);
         }
         if let Role::Home(home) = &mut self.tenant.role {
