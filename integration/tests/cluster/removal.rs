@@ -12,6 +12,7 @@ use spanmill_integration::traces::{Traces, post};
 use spanmill_integration::{Network, Node, eventually};
 
 use super::harness::{Cluster, HOME_G1};
+use super::receiver_outage::{has_spans, start_prometheus};
 
 const NOTHING_LEFT: &str = "no data of this generator is left";
 const LOCAL_BLOCKS: &str =
@@ -126,6 +127,35 @@ fn spans_are_left_despite_a_bucket_until_their_tenant_uses_it() -> anyhow::Resul
         home.begin()?;
         home.ready().await?;
         remove(home, &[]).await
+    })
+}
+
+#[test]
+fn counts_without_a_majority_are_reported_and_delivered_as_the_log_advises() -> anyhow::Result<()> {
+    Network::run(async |mut network| {
+        let (prometheus, receiver) = start_prometheus(&network).await?;
+        let mut cluster = start(&mut network, &[&receiver]).await?;
+        has_spans(&prometheus, 100).await?;
+        for generator in &mut cluster.generators[1..] {
+            generator.kill().await?;
+        }
+        let home = &mut cluster.generators[0];
+        eventually("the home to lose its majority", || async {
+            ensure!(home.log().contains("reaches no majority"));
+            Ok(())
+        })
+        .await?;
+        for round in 2..=4 {
+            push(&cluster.distributors[0], None, round).await?;
+        }
+        remove(
+            home,
+            &["no home has confirmed the last counts", "spans=300"],
+        )
+        .await?;
+        cluster.generators.iter_mut().try_for_each(Node::begin)?;
+        // The counters start at 0, because the majority has crashed.
+        has_spans(&prometheus, 300).await
     })
 }
 

@@ -218,6 +218,7 @@ impl Process {
     ) {
         let is_permanent = self.is_permanent();
         let (collected_sender, collected) = oneshot::channel();
+        let (counts_sender, mut has_counts) = oneshot::channel();
         let generator = local_generator.generator.clone();
         let collect = move || {
             // In a cluster, the last collection is done.
@@ -228,7 +229,9 @@ impl Process {
             // The receiver is gone if the deadline has passed.
             let _ = collected_sender.send(());
             match homes {
-                Some(homes) if is_permanent => homes.discard(std::time::Instant::now()),
+                Some(homes) if is_permanent => {
+                    let _ = counts_sender.send(homes.save_if_needed(std::time::Instant::now()));
+                }
                 Some(homes) => homes.save(std::time::Instant::now()),
                 None => generator.save(),
             }
@@ -274,7 +277,12 @@ impl Process {
             );
         }
         if is_permanent {
-            self.remove_data(local_generator, before_closing()).await;
+            // The channel is empty if saving has not ended.
+            let has_counts = has_counts
+                .try_recv()
+                .unwrap_or_else(|error| error == oneshot::error::TryRecvError::Empty);
+            self.remove_data(local_generator, has_counts, before_closing())
+                .await;
         }
     }
 }

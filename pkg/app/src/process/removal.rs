@@ -17,7 +17,12 @@ use crate::startup::OVERRIDES_DIR;
 
 impl Process {
     /// Removes this node's identity, unless its disk still has something that is needed. Logs each kind of such data.
-    pub(super) async fn remove_data(&self, local_generator: &GeneratorRole, patience: Duration) {
+    pub(super) async fn remove_data(
+        &self,
+        local_generator: &GeneratorRole,
+        has_counts: bool,
+        patience: Duration,
+    ) {
         let (has_spans, has_deletions) =
             tokio::join!(self.report_spans(patience), self.report_deletions(patience));
         let remote_write = local_generator.remote_write.clone();
@@ -27,7 +32,7 @@ impl Process {
             let has_samples = report_samples(&remote_write);
             let has_overrides = overrides.as_deref().map_or(Ok(false), report_overrides)?;
             let directory = storage.display();
-            if has_spans || has_deletions || has_samples || has_overrides {
+            if has_counts || has_spans || has_deletions || has_samples || has_overrides {
                 tracing::warn!(%directory, "this generator still has data that other nodes may lack; follow the \
                                             warnings above, or delete its data directory to give that data up");
                 return Ok(());

@@ -55,21 +55,39 @@ impl Homes {
         }
     }
 
-    /// Counts and logs what is lost because this generator stops for good. Call it instead of [`save`](Self::save).
-    pub fn discard(&self, now: Instant) {
-        self.state.voter.remove_files();
+    /// Ends a permanent stop. It only [saves](Self::save) if this generator has counts that no home has confirmed,
+    /// and returns whether it did.
+    pub fn save_if_needed(&self, now: Instant) -> bool {
+        let mut spans = 0;
         for (tenant, _) in self.entries() {
-            let saved = self.with_tenant(&tenant, now, |step| step.take_saved());
-            let ended = saved.tenures.iter().map(homes::Tenure::unwritten_spans);
-            let unconfirmed = saved.counts.iter().map(|counts| counts.increments.spans);
-            if let spans @ 1.. = ended.chain(unconfirmed).sum::<u64>() {
-                self.state.metrics.spans_lost.inc_by(spans);
-                tracing::error!(%tenant, spans, "no home has confirmed the last counts of this generator; they may be lost");
-            }
-            if let Some(instance) = self.tenants.get(&tenant) {
+            let has_ended = self.with_entry(&tenant, |entry| entry.series.has_ended);
+            self.with_tenant(&tenant, now, |step| {
+                let saved = step.take_saved();
+                let unwritten = saved.tenures.iter().map(homes::Tenure::unwritten_spans);
+                let unconfirmed = saved.counts.iter().map(|counts| counts.increments.spans);
+                let left: u64 = unwritten.chain(unconfirmed).sum();
+                if !has_ended {
+                    spans += left;
+                    step.tenant.restore(saved);
+                } else if left > 0 {
+                    step.host.report(homes::Event::PossiblyLost(left));
+                }
+            });
+        }
+        if spans > 0 {
+            self.save(now);
+            tracing::warn!(
+                spans,
+                "no home has confirmed the last counts of this generator; to keep them, start it again, and remove \
+                 it when most generators work"
+            );
+        } else {
+            self.state.voter.remove_files();
+            for (_, instance) in self.tenants.all() {
                 instance.waiting_spans().log_unsaved();
             }
         }
+        spans > 0
     }
 
     fn save_votes(&self) {
