@@ -203,7 +203,7 @@ bench-e2e: test-programs $(if $(PROGRAMS),,dist-programs) ## Measure the program
 soak: $(if $(SOAK_ARGS),,soak-faults) soak-tenants ## Run the next two; with SOAK_ARGS only soak-tenants.
 
 soak-faults: test-programs ## Cause random faults in a cluster for SOAK_DURATION (20m), by SOAK_SEED (1).
-	@$(FETCH) cargo-nextest faketime nft
+	@$(FETCH) cargo-nextest faketime ip nft prometheus
 	SPANMILL_BIN_DIR=$(TARGET_DIR)/debug \
 	SPANMILL_SOAK_DURATION=$(or $(SOAK_DURATION),20m) SPANMILL_SOAK_SEED=$(or $(SOAK_SEED),1) \
 	  cargo nextest run --profile soak --workspace $(LOCKED) --no-capture cluster::random_faults

@@ -63,7 +63,11 @@ fn seeds(default: u64) -> impl Iterator<Item = u64> {
             .ok()
             .map(|value| value.parse::<u64>().unwrap())
     };
-    let all = 0..default * setting("SPANMILL_VOTING_SCALE").unwrap_or(1);
+    // `make test-full` starts at a random seed.
+    let first = std::env::var("SPANMILL_SIMULATION_SEEDS").map_or(0, |seeds| {
+        seeds.split("..").next().unwrap().parse().unwrap()
+    });
+    let all = first..first + default * setting("SPANMILL_VOTING_SCALE").unwrap_or(1);
     let seeds = setting("SPANMILL_VOTING_SEED").map_or(all, |seed| seed..seed + 1);
     seeds.inspect(|seed| println!("seed {seed}"))
 }
