@@ -14,7 +14,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep};
 
-use crate::connection_task::{is_reading_paused, pause_reading};
 use crate::cpu_fair_queue::{ConnectionReads, CpuPermit, PERMIT_BYTES};
 use crate::unstarted_requests::UnstartedRequests;
 
@@ -178,7 +177,8 @@ impl ReadPacing {
             // The requests that were just read have to run first: they record their tenant, and
             // the next permit depends on it.
             self.has_paused = true;
-            return pause_reading(context);
+            context.waker().wake_by_ref();
+            return Poll::Pending;
         }
         if self.has_paused {
             self.wait = self.connection.permit_to_read(self.read);
@@ -234,13 +234,11 @@ impl AsyncRead for ConnectionIo {
     ) -> Poll<io::Result<()>> {
         let io = &mut *self;
         if io.unread.is_empty() {
-            if is_reading_paused() {
-                return Poll::Pending;
-            }
             if std::mem::take(&mut io.has_read_ahead) && out.remaining() < READ_AHEAD_BYTES {
                 // h2 would read all frames that have arrived, each into a new buffer. This lets requests
                 // take theirs first, so that the next frames use the same memory.
-                return pause_reading(context);
+                context.waker().wake_by_ref();
+                return Poll::Pending;
             }
             let read = io.poll_transport(context, out);
             io.has_read_ahead = io.unread.len() >= READ_AHEAD_BYTES;

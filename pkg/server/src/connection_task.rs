@@ -36,8 +36,6 @@ thread_local! {
     static PLACE: Cell<Place> = const { Cell::new(Place::OwnTask) };
     /// When the connection that this thread polls has used [`MAX_TURN`].
     static END_OF_TURN: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// Whether the connection that this thread polls has paused reading; `None` outside of a connection.
-    static IS_READING_PAUSED: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
 /// The requests that run in the task of one connection.
@@ -95,9 +93,7 @@ impl ConnectionTask {
             END_OF_TURN.set(Some(Instant::now() + MAX_TURN));
             for _ in 0..MAX_ROUNDS {
                 self.wakeups.begin_round();
-                IS_READING_PAUSED.set(Some(false));
                 let ended = connection.as_mut().poll(context);
-                IS_READING_PAUSED.set(None);
                 let has_spawned = self.poll_requests(context);
                 if has_spawned {
                     // This thread runs the new task next. The wake-up lets another one take the connection.
@@ -128,21 +124,6 @@ impl ConnectionTask {
         }
         has_spawned
     }
-}
-
-/// Pauses the reading of a connection until the requests that it has read have run.
-///
-/// `Poll::Pending` alone is not enough, because hyper reads again after each new request. It would buffer all
-/// requests in flight, and each thread would keep that much memory.
-pub(crate) fn pause_reading<T>(context: &Context<'_>) -> Poll<T> {
-    IS_READING_PAUSED.set(IS_READING_PAUSED.get().map(|_| true));
-    context.waker().wake_by_ref();
-    Poll::Pending
-}
-
-/// Returns whether the connection has called [`pause_reading`] in this round.
-pub(crate) fn is_reading_paused() -> bool {
-    IS_READING_PAUSED.get() == Some(true)
 }
 
 /// Moves the calling request to a task of its own, unless it has one. Then it does not delay the other

@@ -12,7 +12,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::advance;
 
 use super::*;
-use crate::connection_task::ConnectionTask;
 use crate::cpu_fair_queue::tests::saturated_queue;
 use crate::{MemoryBudget, RequestMemory};
 
@@ -42,30 +41,6 @@ fn task_pauses_after_reading_much_without_a_pause() {
     assert!(pacing.poll(&mut context).is_pending());
     assert_eq!(woken.0.load(Ordering::Relaxed), 1);
     assert!(pacing.poll(&mut context).is_ready());
-}
-
-#[tokio::test]
-async fn pause_lasts_until_the_requests_of_the_connection_have_run() {
-    for (frame_bytes, round_bytes) in [(16 << 10, READ_AHEAD_BYTES), (200_000, 200_000)] {
-        let mut io = ConnectionIo::new(tokio::io::join(tokio::io::repeat(7), tokio::io::sink()));
-        let (mut frame, mut rounds) = (vec![0; frame_bytes], Vec::new());
-        // Like hyper, this reads again after `Poll::Pending`.
-        let connection = poll_fn(|context| {
-            let reads = (0..16).map(|_| {
-                let mut out = ReadBuf::new(&mut frame);
-                let _read = Pin::new(&mut io).poll_read(context, &mut out);
-                out.filled().len()
-            });
-            rounds.push(reads.sum::<usize>());
-            if rounds.len() < 2 {
-                return Poll::Pending;
-            }
-            Poll::Ready(())
-        });
-        let mut task = ConnectionTask::new(UnstartedRequests::default());
-        task.run(pin!(connection)).await;
-        assert_eq!(rounds, [round_bytes; 2]);
-    }
 }
 
 #[tokio::test]
