@@ -146,7 +146,8 @@ fn counts_without_a_majority_are_reported_and_delivered_as_the_log_advises() -> 
         })
         .await?;
         for round in 2..=4 {
-            push(&cluster.distributors[0], None, round).await?;
+            // The home takes no spans until gossip shows that the others are dead.
+            eventually("a push", || push(&cluster.distributors[0], None, round)).await?;
         }
         remove(
             home,
