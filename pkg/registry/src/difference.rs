@@ -27,21 +27,30 @@ const ROUNDING: f64 = 1e-13;
 /// The largest rounding error of a whole count that was added to a fractional total of up to 10^12.
 const MAX_COUNT_ERROR: f64 = 1e-3;
 
-/// Returns what a cumulative registry has counted between two of its snapshots, as a snapshot for
-/// [`Registry::add_increments`](crate::Registry::add_increments) with the header of `later`.
-/// Returns `None` if that is nothing.
+/// The counts between two snapshots.
+#[derive(Debug)]
+pub struct Difference {
+    /// A snapshot for [`Registry::add_increments`](crate::Registry::add_increments), with the later
+    /// header. `None` if it would be empty.
+    pub increments: Option<Vec<u8>>,
+    /// Whether counts may be missing: those of overflow series after a change of settings, or those
+    /// of a histogram before its restart.
+    pub may_lack_counts: bool,
+}
+
+/// Returns what a cumulative registry has counted between two of its snapshots.
 ///
 /// `earlier` may be empty, or the snapshot from which the registry was restored. No table may be
 /// replaced while it is saved, because it would lack the series of that table.
 ///
-/// The result lacks counts that the registry itself no longer has: those of ended series, and those
-/// of a native histogram before its restart. A gauge is included if it is new or has another value.
+/// The result has no series that have ended. A gauge is included if it is new or has another value.
 ///
 /// # Errors
 ///
 /// [`RestoreError`] if a snapshot is damaged, or if they belong to different tenants.
-pub fn increments_between(earlier: &[u8], later: &[u8]) -> Result<Option<Vec<u8>>, RestoreError> {
+pub fn increments_between(earlier: &[u8], later: &[u8]) -> Result<Difference, RestoreError> {
     let (header, mut tables) = read(later)?;
+    let mut may_lack_counts = false;
     if !earlier.is_empty() {
         let (earlier_header, earlier) = read(earlier)?;
         if earlier_header.tenant != header.tenant {
@@ -49,14 +58,17 @@ pub fn increments_between(earlier: &[u8], later: &[u8]) -> Result<Option<Vec<u8>
         }
         for table in &mut tables.list {
             for old in &earlier.list {
-                subtract_table(table, old);
+                may_lack_counts |= subtract_table(table, old);
             }
         }
     }
     let mut bytes = Vec::new();
     let stats = snapshot::write(&Mutex::new(tables), &header, &mut bytes, |_, _, _| {})
         .map_err(RestoreError::Read)?;
-    Ok((stats.entities > 0).then_some(bytes))
+    Ok(Difference {
+        increments: (stats.entities > 0).then_some(bytes),
+        may_lack_counts,
+    })
 }
 
 fn read(bytes: &[u8]) -> Result<(SnapshotHeader, Tables), RestoreError> {
@@ -67,15 +79,16 @@ fn read(bytes: &[u8]) -> Result<(SnapshotHeader, Tables), RestoreError> {
     Ok((header, tables))
 }
 
-/// Subtracts the series of an earlier table from those that continue them.
-fn subtract_table(table: &mut Table, old: &Table) {
+/// Subtracts the series of an earlier table from those that continue them. Returns whether the
+/// result may lack counts.
+fn subtract_table(table: &mut Table, old: &Table) -> bool {
     let (schema, slots) = (&table.schema, &mut table.slots);
     let mut common = CommonMetrics::new(&old.schema, schema, Column::continues_as);
     if common.columns.is_empty() {
-        return;
+        return false;
     }
     let is_replaced = !old.schema.has_series_of(schema);
-    let mut may_have_overflowed = false;
+    let (mut may_have_overflowed, mut may_lack_counts) = (false, false);
     for before in old.slots.active(0..old.slots.len()) {
         let labels = before.labels();
         let after = slots.find(hash_labels(labels.as_bytes()), labels);
@@ -88,10 +101,11 @@ fn subtract_table(table: &mut Table, old: &Table) {
         let Some(mut slot) = number.and_then(|number| slots.get_mut(number)) else {
             continue;
         };
-        subtract_slot(&mut slot, before, schema, &mut common);
+        may_lack_counts |= subtract_slot(&mut slot, before, schema, &mut common);
         if before.head.omits_histograms {
             // Its histograms had counts that the snapshot lacks.
             slot.clear_histograms(schema);
+            may_lack_counts |= !slot.head.omits_histograms;
         }
         if !has_changed(&slot, before, schema, &common) {
             leave_out(slot);
@@ -102,10 +116,12 @@ fn subtract_table(table: &mut Table, old: &Table) {
     if may_have_overflowed {
         slots.for_each(0..slots.len(), |slot| {
             if slot.head.is_overflow {
+                may_lack_counts = true;
                 leave_out(slot);
             }
         });
     }
+    may_lack_counts
 }
 
 /// Returns whether a slot may contain the counts of an earlier one with its labels. Only ending and
@@ -118,20 +134,22 @@ fn leave_out(slot: SlotMut<'_>) {
     slot.head.state = SlotState::Admitted;
 }
 
-/// Subtracts the counts of `before`, and removes its exemplars. Gauges keep their values.
+/// Subtracts the counts of `before`, and removes its exemplars. Gauges keep their values. Returns
+/// whether a histogram has restarted.
 fn subtract_slot(
     slot: &mut SlotMut<'_>,
     before: Slot<'_>,
     schema: &Schema,
     common: &mut CommonMetrics<'_>,
-) {
+) -> bool {
+    let mut has_restarted = false;
     for (from, to) in &common.columns {
         let old = cells_at(before.row(), &from.plain_cells());
         let cells = cells_mut(slot.row, to.plain_cells());
         if let Some((old_bounds, bounds)) = from.metric.kind.bounds().zip(to.metric.kind.bounds()) {
             let rebucketed = cells_mut(&mut common.row, to.plain_cells());
             rebucket((old_bounds, old), (bounds, rebucketed));
-            subtract_classic(cells, rebucketed);
+            has_restarted |= subtract_classic(cells, rebucketed);
         } else if to.metric.kind == MetricKind::Counter {
             subtract_cells(cells, old);
         }
@@ -152,16 +170,19 @@ fn subtract_slot(
     }
     for (native, mut histogram, mut buckets) in natives {
         let cells = cells_mut(slot.row, native.cells.clone());
-        if let Some((from, _)) = common.natives().find(|(_, to)| to.place == native.place)
-            && subtract_native((native, histogram), cells, &mut buckets, (from, before)).is_none()
-        {
-            cells.fill(0.0);
-            buckets.clear();
+        if let Some((from, _)) = common.natives().find(|(_, to)| to.place == native.place) {
+            has_restarted |= histogram.restarted_ms > before.native(from).0.restarted_ms;
+            if subtract_native((native, histogram), cells, &mut buckets, (from, before)).is_none() {
+                has_restarted = true;
+                cells.fill(0.0);
+                buckets.clear();
+            }
         }
         histogram.pages = NO_PAGES;
         slot.natives
             .restore(slot.number, native.place, histogram, &buckets);
     }
+    has_restarted
 }
 
 fn subtract_cells(cells: &mut [f64], old: &[f64]) {
@@ -170,10 +191,10 @@ fn subtract_cells(cells: &mut [f64], old: &[f64]) {
     }
 }
 
-/// Subtracts a classic histogram with the same bounds.
-fn subtract_classic(cells: &mut [f64], old: &[f64]) {
+/// Subtracts a classic histogram with the same bounds. Returns whether it has restarted.
+fn subtract_classic(cells: &mut [f64], old: &[f64]) -> bool {
     let ([buckets @ .., sum], [old_buckets @ .., old_sum]) = (&mut *cells, old) else {
-        return;
+        return false;
     };
     // If the bounds have changed more than once, earlier observations may be in higher buckets than
     // in `old`. So what a bucket lacks is taken from the next one.
@@ -188,6 +209,7 @@ fn subtract_classic(cells: &mut [f64], old: &[f64]) {
     if has_fallen || buckets.iter().all(|bucket| *bucket == 0.0) {
         cells.fill(0.0);
     }
+    has_fallen
 }
 
 /// Subtracts a native histogram of `before` from `cells` and `buckets`. Returns `None` if they have

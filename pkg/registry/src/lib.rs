@@ -52,7 +52,7 @@ mod walk;
 pub use binary_format::RestoreError;
 pub use collect::{CollectStats, Collection};
 pub use counter_increase::{Baseline, Increase};
-pub use difference::increments_between;
+pub use difference::{Difference, increments_between};
 pub use exemplars::Consumer;
 pub use fingerprint::{KeyHasher, LaneKey};
 pub use hyperloglog::{Cardinality, RecentCardinality};

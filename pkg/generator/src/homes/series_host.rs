@@ -336,7 +336,19 @@ impl Host for SeriesHost<'_> {
         );
         let counts =
             counts.inspect_err(|error| self.report_unreadable(&self.view.id, spans, error));
-        counts.ok()?.map(Bytes::from)
+        let counts = counts.ok()?;
+        if counts.may_lack_counts && spans > 0 {
+            let state = &self.homes.state;
+            state.metrics.spans_lost.inc_by(spans);
+            if let Some(suppressed) = state.loss_log.admit() {
+                tracing::error!(
+                    tenant = %self.tenant, spans, suppressed,
+                    "spans may be missing in some histograms or overflow series, which restarted while this home \
+                     was replaced"
+                );
+            }
+        }
+        counts.increments.map(Bytes::from)
     }
 
     fn report(&mut self, event: Event<'_>) {

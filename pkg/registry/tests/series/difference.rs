@@ -163,9 +163,9 @@ fn restore(bytes: &[u8], limits: Limits, pause_ms: i64) -> Registry {
 fn got_and_counted(before: &[Step], between: &[Step]) -> [Written; 2] {
     let mut home = Home::new(BOUNDS);
     let (earlier, later) = (home.run(before), home.run(between));
-    assert_eq!(increments_between(&later, &later).unwrap(), None);
+    assert_eq!(increments_between(&later, &later).unwrap().increments, None);
     let (successor, mut direct) = (Home::new(home.bounds), Home::new(home.bounds));
-    if let Some(bytes) = increments_between(&earlier, &later).unwrap() {
+    if let Some(bytes) = increments_between(&earlier, &later).unwrap().increments {
         let increments = restore(&bytes, Limits::default(), 0);
         let added = successor
             .registry
@@ -237,6 +237,38 @@ fn overflow_series_yield_only_new_counts() {
 }
 
 #[test]
+fn difference_says_when_it_may_lack_counts() {
+    let cases: &[(&str, &[Step], &[Step], bool)] = &[
+        ("more spans", &[A], &[A, B], false),
+        ("overflow", &[MaxSeries(14), A, B, B], &[B], false),
+        (
+            "lost resolution",
+            &[Native(2, 0), A, Span("a", 0.5, 1.0)],
+            &[SLOW],
+            false,
+        ),
+        (
+            "native restart",
+            &[Native(1, 5), A],
+            &[A, Wait(9), SLOW],
+            true,
+        ),
+        (
+            "moved to overflow",
+            &[A, B, B],
+            &[MaxSeries(14), Bounds(&[1.0]), B],
+            true,
+        ),
+    ];
+    for (case, before, between, want) in cases {
+        let mut home = Home::new(BOUNDS);
+        let (earlier, later) = (home.run(before), home.run(between));
+        let difference = increments_between(&earlier, &later).unwrap();
+        assert_eq!(difference.may_lack_counts, *want, "{case}");
+    }
+}
+
+#[test]
 fn only_new_exemplars_are_included() {
     let [got, _] = got_and_counted(&[A], &[SLOW]);
     let values: Vec<_> = got
@@ -269,7 +301,10 @@ fn new_and_changed_gauges_keep_their_values() {
     };
     let earlier = set(&[("same", 1.0), ("lower", 5.0)]);
     let later = set(&[("same", 1.0), ("lower", 3.0), ("new", 1.0)]);
-    let bytes = increments_between(&earlier, &later).unwrap().unwrap();
+    let bytes = increments_between(&earlier, &later)
+        .unwrap()
+        .increments
+        .unwrap();
     successor.add_increments(&restore(&bytes, Limits::default(), 0), 1);
     let want = [("info{v=lower}", 3.0), ("info{v=new}", 1.0)];
     assert_eq!(collect(&successor, 2).values(), want.into());
@@ -278,10 +313,16 @@ fn new_and_changed_gauges_keep_their_values() {
 #[test]
 fn empty_snapshot_is_nothing_and_damaged_one_is_an_error() {
     let mut home = Home::new(BOUNDS);
-    assert_eq!(increments_between(&[], &home.run(&[])).unwrap(), None);
+    assert_eq!(
+        increments_between(&[], &home.run(&[])).unwrap().increments,
+        None
+    );
     let later = home.run(&[A, B]);
     assert!(increments_between(&later[..later.len() - 1], &later).is_err());
-    assert_eq!(increments_between(&[], &later).unwrap(), Some(later));
+    assert_eq!(
+        increments_between(&[], &later).unwrap().increments,
+        Some(later)
+    );
 }
 
 /// forall histories: the difference has at most the spans in between, and all of them unless the
