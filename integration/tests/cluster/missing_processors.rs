@@ -110,11 +110,15 @@ fn generator_without_the_processors_does_not_succeed_a_crashed_home() -> anyhow:
         let (prometheus, receiver) = start_prometheus(&network).await?;
         let mut nodes = start(&mut network, &receiver).await?;
         has_spans(&prometheus, 100).await?;
-        // The holder of the copy is the next in the tenant's order.
-        if sum(&nodes[1..2], "generator_home_copy_bytes", &[]).await? == 0.0 {
-            nodes.swap(1, 2);
-        }
-        ensure!(sum(&nodes[1..2], "generator_home_copy_bytes", &[]).await? > 0.0);
+        // The holder of the copy is the next in the tenant's order. Its gauge can be later than the samples.
+        let holder = eventually("one holder of the copy", || async {
+            let second = sum(&nodes[1..2], "generator_home_copy_bytes", &[]).await? > 0.0;
+            let third = sum(&nodes[2..3], "generator_home_copy_bytes", &[]).await? > 0.0;
+            ensure!(second != third, "g2: {second}, g3: {third}");
+            Ok(if second { 1 } else { 2 })
+        })
+        .await?;
+        nodes.swap(1, holder);
         fs::write(nodes[1].directory().join("overrides.yaml"), NO_OVERRIDES)?;
         reaches(&nodes[2..3], "ring_members_with_other_settings", 1.0).await?;
         nodes[0].kill().await?;
