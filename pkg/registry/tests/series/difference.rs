@@ -41,6 +41,7 @@ struct Home {
 struct WithNatives(Written);
 
 const BOUNDS: &[f64] = &[0.5, 1.0];
+const MORE_BOUNDS: Step = Bounds(&[0.5, 1.0, 2.0]);
 const A: Step = Span("a", 0.25, 1.0);
 const B: Step = Span("b", 0.25, 1.0);
 const SLOW: Step = Span("a", 4.0, 1.0);
@@ -232,7 +233,7 @@ fn overflow_series_yield_only_new_counts() {
     let [got, _] = got_and_counted(&[MaxSeries(14), A, B, B], &[B]);
     assert_eq!(got.last("calls_total{metric_overflow=true}"), Some(1.0));
     // The replacement moves `b` to the overflow series.
-    let [got, _] = got_and_counted(&[A, B, B], &[MaxSeries(14), Bounds(&[1.0]), A]);
+    let [got, _] = got_and_counted(&[A, B, B], &[MaxSeries(14), MORE_BOUNDS, A]);
     assert_eq!(total(&got, "calls_total"), 1.0);
 }
 
@@ -256,7 +257,7 @@ fn difference_says_when_it_may_lack_counts() {
         (
             "moved to overflow",
             &[A, B, B],
-            &[MaxSeries(14), Bounds(&[1.0]), B],
+            &[MaxSeries(14), MORE_BOUNDS, B],
             true,
         ),
     ];
