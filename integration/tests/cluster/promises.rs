@@ -113,6 +113,18 @@ fn home_that_hears_no_node_is_replaced() -> anyhow::Result<()> {
 }
 
 #[test]
+fn home_that_cannot_publish_its_lack_of_a_quorum_gets_no_more_spans() -> anyhow::Result<()> {
+    run(THREE, async |cluster, Roles { home, .. }| {
+        cluster.cut(&cluster.nodes_except(&[home]), &[home], Traffic::Gossip)?;
+        cluster.cut(&[home], &cluster.generators_except(&[home]), Traffic::Grpc)?;
+        cluster.counts_after(PROMISED_GAP).await?;
+        wait_for_successor(cluster, home).await?;
+        cluster.heal()?;
+        recovers_all_spans(cluster).await
+    })
+}
+
+#[test]
 fn pause_of_the_home_loses_nothing() -> anyhow::Result<()> {
     run(THREE, async |cluster, Roles { home, .. }| {
         cluster.node(home).signal("STOP").await?;

@@ -181,6 +181,13 @@ impl Voting {
             .collect()
     }
 
+    /// Returns the generators that are alive in gossip, but that it has not reached for a while.
+    pub fn cut_off(&self) -> Vec<NodeId> {
+        let links = self.links.iter();
+        let links = links.filter(|(_, link)| link.cut_off_at.is_some_and(|at| self.now >= at));
+        links.map(|(id, _)| id.clone()).collect()
+    }
+
     /// Returns whether it has had no quorum for longer than a change of the roster takes.
     pub fn lacks_quorum(&self) -> bool {
         let patience = if self.stored.roster.is_some() {
@@ -265,6 +272,12 @@ impl Voting {
             if is_reached || !self.status.has_quorum {
                 link.absent_since = now;
             }
+        }
+        for (id, link) in &mut self.links {
+            let mut nodes = self.gossip.nodes.iter();
+            let is_missed = !self.status.reaches.contains(id)
+                && nodes.any(|seen| seen.node.id == *id && seen.is_alive);
+            link.cut_off_at = is_missed.then(|| link.cut_off_at.unwrap_or(now + SETTLING));
         }
         let lead_ms = self.clock_lead_ms();
         if lead_ms.abs_diff(self.stored.clock_lead_ms) > CLOCK_LEAD_STEP_MS {

@@ -30,6 +30,9 @@ pub struct NodeReport {
     /// The ids of generators that do not answer its heartbeats, each with the reason.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unanswered: BTreeMap<String, String>,
+    /// The ids of live generators with which its heartbeats fail in at least one direction.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cut_off: Vec<String>,
 }
 
 /// The load, size and home of a large tenant, as one generator reports them.
@@ -74,7 +77,8 @@ impl NodeReport {
     pub fn suspend_minority(reports: &[(Arc<str>, Self)], members: &mut [Member]) {
         let has_quorum = |member: &Member| {
             let (_, report) = reports.iter().find(|(id, _)| *id == member.id)?;
-            report.has_quorum.filter(|_| member.owns_tokens())
+            let says_so = report.has_quorum.filter(|_| member.owns_tokens())?;
+            Some(says_so && !Self::is_cut_off(reports, &member.id))
         };
         if members
             .iter()
@@ -87,6 +91,18 @@ impl NodeReport {
                 (member.state, member.tokens) = (MemberState::Joining, 0);
             }
         }
+    }
+
+    /// Returns whether most other generators have a quorum without this one. Its own report may be outdated: a
+    /// node that receives no gossip still looks alive, but cannot publish changes.
+    fn is_cut_off(reports: &[(Arc<str>, Self)], generator: &str) -> bool {
+        let others = reports.iter();
+        let others =
+            others.filter(|(id, report)| **id != *generator && report.has_quorum.is_some());
+        let witnesses = others.clone().filter(|(_, report)| {
+            report.has_quorum == Some(true) && report.cut_off.iter().any(|id| id == generator)
+        });
+        2 * witnesses.count() > others.count()
     }
 
     /// Returns the assignments that follow from the reports of all live nodes: for each tenant the largest size

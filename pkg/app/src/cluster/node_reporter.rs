@@ -44,6 +44,7 @@ impl NodeReporter {
         report.unreachable.clone_from(&self.unreachable);
         let voter = &self.cluster.voter;
         (report.has_quorum, report.unanswered) = (voter.has_quorum(), voter.unanswered());
+        report.cut_off = voter.cut_off();
         self.cluster.ring.set_report(&report);
     }
 

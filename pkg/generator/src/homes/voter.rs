@@ -54,6 +54,7 @@ struct Shared {
 struct Health {
     has_quorum: Option<bool>,
     unanswered: BTreeMap<NodeId, String>,
+    cut_off: Vec<NodeId>,
 }
 
 impl Voter {
@@ -118,6 +119,11 @@ impl Voter {
     /// Returns the generators that do not answer, each with the reason.
     pub fn unanswered(&self) -> BTreeMap<NodeId, String> {
         self.0.health.lock().unanswered.clone()
+    }
+
+    /// Returns the generators that are alive in gossip, but out of reach in at least one direction.
+    pub fn cut_off(&self) -> Vec<NodeId> {
+        self.0.health.lock().cut_off.clone()
     }
 
     pub(super) fn view(&self) -> Arc<View> {
@@ -262,7 +268,7 @@ impl Health {
                 "a generator answers again, or has left the cluster"
             );
         }
-        self.unanswered = unanswered;
+        (self.unanswered, self.cut_off) = (unanswered, voting.cut_off());
         if view.own.has_quorum {
             if self.has_quorum.replace(true) == Some(false) {
                 tracing::info!("this generator reaches a majority of the generators again");

@@ -74,6 +74,8 @@ pub(super) struct Link {
     pub(super) busy_until: Duration,
     /// The start of the time in which neither this node nor its peers have reached it.
     pub(super) absent_since: Duration,
+    /// The time from which it counts as cut off, if it stays alive in gossip and out of this node's reach.
+    pub(super) cut_off_at: Option<Duration>,
     pub(super) clock_lead_ms: Option<i64>,
 }
 

@@ -221,6 +221,7 @@ impl Process {
             .balancer
             .report(&measured, &others, &self.placement, now);
         self.report.has_quorum = self.voter.has_quorum();
+        self.report.cut_off = self.voter.cut_off();
     }
 
     /// Returns the ring as it sees it.
@@ -249,7 +250,7 @@ impl Process {
         if bug != Some(Bug::HidesItsLackOfAQuorum)
             && reports
                 .clone()
-                .any(|(_, report)| report.has_quorum == Some(false))
+                .any(|(_, report)| report.has_quorum == Some(false) || !report.cut_off.is_empty())
         {
             let reports = reports.map(|(member, report)| (Arc::clone(&member.id), report.clone()));
             NodeReport::suspend_minority(&reports.collect::<Vec<_>>(), &mut members);
