@@ -227,6 +227,12 @@ async fn traces_are_complete(
     spans.sort_by_key(|resource| resource.scope_spans[0].spans[0].span_id.clone());
     let mut want = sent.resource_spans.clone();
     want[0].scope_spans[0].spans.truncate(1);
+    // Grafana needs the scope and the status, also if they were not sent.
+    for resource in &mut want {
+        let scope_spans = &mut resource.scope_spans[0];
+        scope_spans.scope.get_or_insert_default();
+        scope_spans.spans[0].status.get_or_insert_default();
+    }
     assert_eq!(spans, want);
 
     let trace = get_json(server, &format!("/api/v2/traces/{HEALTHY}"), &[]).await?;

@@ -10,6 +10,7 @@ pub mod copy_fields;
 pub mod json;
 pub mod protobuf_reader;
 pub mod protobuf_writer;
+pub mod sanitize;
 mod schema;
 pub mod split;
 pub mod truncate_attributes;

@@ -173,7 +173,7 @@ static KEY_VALUE: Message = message(&[
     one(3, "", Kind::Uint32),
 ]);
 
-static ANY_VALUE: Message = Message {
+pub(crate) static ANY_VALUE: Message = Message {
     fields: &[
         one(1, "stringValue", Kind::Text),
         one(2, "boolValue", Kind::Bool),

@@ -29,6 +29,7 @@ mod store;
 mod tenant_spans;
 #[cfg(test)]
 mod testing;
+mod trace_assembly;
 mod trace_builder;
 
 pub use block::Block;
@@ -40,3 +41,4 @@ pub use query::{CancelOnDrop, QueryConfig, QueryError, QueryOutcome, QueryRunner
 pub use read_at::ReadAt;
 pub use store::SpanStore;
 pub use tenant_spans::{Snapshot, TenantSpans};
+pub use trace_assembly::assemble_trace;

@@ -232,8 +232,10 @@ impl SpanQueries {
             };
             answer = self.ask(tenants, TraceQuestion { id, times }).await?;
         }
+        let parts = answer.part;
+        let assembled = spawn_blocking(move || span_store::assemble_trace(&parts)).await;
         Ok(TraceAnswer {
-            trace: answer.part,
+            trace: assembled.map_err(|_| QueryError::Panicked)?,
             incomplete: incomplete(answer.problems),
         })
     }

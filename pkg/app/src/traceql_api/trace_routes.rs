@@ -80,7 +80,7 @@ fn accepts_protobuf(headers: &HeaderMap) -> bool {
 
 /// Returns the spans as JSON, by resource.
 fn batches(trace: &[u8]) -> Value {
-    // The store returns only spans that it could decode.
+    // `assemble_trace` has replaced what cannot be decoded.
     let trace = TracesData::decode(trace).unwrap_or_default();
     trace.resource_spans.iter().map(resource_spans).collect()
 }

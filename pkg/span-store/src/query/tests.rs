@@ -1,5 +1,7 @@
 //! Random spans, written by the real store and read back by queries.
 
+mod whole_traces;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Duration;

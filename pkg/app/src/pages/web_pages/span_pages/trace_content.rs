@@ -20,7 +20,7 @@ const MAX_SEARCHABLE_BYTES: usize = 500;
 
 /// Decodes a trace.
 pub(super) fn decode(id: &str, answer: &TraceAnswer, json_url: Option<String>) -> Trace {
-    // The store returns only spans that it could decode.
+    // `assemble_trace` has replaced what cannot be decoded.
     let data = TracesData::decode(answer.trace.as_slice()).unwrap_or_default();
     let mut spans = Vec::new();
     for resource_spans in data.resource_spans {
