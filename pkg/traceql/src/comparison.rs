@@ -14,7 +14,7 @@ use crate::group_key::is_same;
 use crate::grouping::{IntervalFinder, nil_label};
 use crate::limits::{EvaluationError, check_size};
 use crate::plan::Plan;
-use crate::program::{Numbers, Program};
+use crate::program::Program;
 use crate::projection::{project_field, project_program};
 use crate::value::Value;
 use crate::well_known::WELL_KNOWN;
@@ -94,7 +94,7 @@ impl ComparisonPlan {
         period: Option<(u64, u64)>,
     ) -> Result<Self, EvaluationError> {
         Ok(Self {
-            selection: Program::compile(selection, Numbers::Any)?,
+            selection: Program::compile(selection)?,
             top,
             period,
         })

@@ -26,11 +26,22 @@ pub(crate) fn compare(operator: BinaryOperator, left: &Value, right: &Value) -> 
         (Value::Int(left) | Value::Duration(left), Value::Int(right) | Value::Duration(right)) => {
             holds(operator, Some(left.cmp(right)))
         }
-        _ => match (left.as_number(), right.as_number()) {
-            (Some(left), Some(right)) => holds(operator, left.partial_cmp(&right)),
-            _ => false,
-        },
+        (Value::Float(left), Value::Float(right)) => holds(operator, left.partial_cmp(right)),
+        (Value::Int(left) | Value::Duration(left), Value::Float(right)) => {
+            holds(operator, compare_with_float(*left, *right))
+        }
+        (Value::Float(left), Value::Int(right) | Value::Duration(right)) => holds(
+            operator,
+            compare_with_float(*right, *left).map(Ordering::reverse),
+        ),
+        _ => false,
     }
+}
+
+/// Compares exactly, also above 2^53, where several integers round to the same float.
+fn compare_with_float(integer: i64, float: f64) -> Option<Ordering> {
+    let rounded = (integer as f64).partial_cmp(&float)?;
+    Some(rounded.then_with(|| i128::from(integer).cmp(&(float as i128))))
 }
 
 /// Calculates with two numbers.

@@ -12,7 +12,7 @@ use crate::filter::Filter;
 use crate::group_key::GroupKey;
 use crate::limits::EvaluationError;
 use crate::operators::holds;
-use crate::program::{Numbers, Program};
+use crate::program::Program;
 use crate::projection::project_program;
 use crate::value::Value;
 
@@ -84,12 +84,10 @@ impl Selector {
         let mut stages = Vec::new();
         for stage in &pipeline.stages {
             stages.push(match stage {
-                Stage::Spansets(spansets) => {
-                    CompiledStage::Spansets(Spansets::compile(spansets, Numbers::Any)?)
-                }
+                Stage::Spansets(spansets) => CompiledStage::Spansets(Spansets::compile(spansets)?),
                 Stage::GroupBy(expression) => {
                     group_names.push(format!("by({expression})"));
-                    CompiledStage::GroupBy(Program::compile(expression, Numbers::Any)?)
+                    CompiledStage::GroupBy(Program::compile(expression)?)
                 }
                 Stage::Coalesce => {
                     group_names.clear();
@@ -109,7 +107,7 @@ impl Selector {
                         Aggregate::Avg(operand)
                         | Aggregate::Min(operand)
                         | Aggregate::Max(operand)
-                        | Aggregate::Sum(operand) => Some(Program::compile(operand, Numbers::Any)?),
+                        | Aggregate::Sum(operand) => Some(Program::compile(operand)?),
                     };
                     CompiledStage::ScalarFilter {
                         aggregate: aggregate.clone(),
@@ -121,7 +119,7 @@ impl Selector {
             });
         }
         Ok(Self {
-            spansets: Spansets::compile(&pipeline.spansets, Numbers::Stored)?,
+            spansets: Spansets::compile(&pipeline.spansets)?,
             stages,
             selected,
             group_names,
@@ -270,19 +268,17 @@ impl Selection {
 }
 
 impl Spansets {
-    fn compile(expression: &SpansetExpr, numbers: Numbers) -> Result<Self, EvaluationError> {
+    fn compile(expression: &SpansetExpr) -> Result<Self, EvaluationError> {
         Ok(match expression {
-            SpansetExpr::Filter(expression) => {
-                Spansets::Filter(Program::compile(expression, numbers)?)
-            }
+            SpansetExpr::Filter(expression) => Spansets::Filter(Program::compile(expression)?),
             SpansetExpr::Combined {
                 operator,
                 left,
                 right,
             } => Spansets::Combined {
                 operator: *operator,
-                left: Box::new(Spansets::compile(left, numbers)?),
-                right: Box::new(Spansets::compile(right, numbers)?),
+                left: Box::new(Spansets::compile(left)?),
+                right: Box::new(Spansets::compile(right)?),
             },
         })
     }

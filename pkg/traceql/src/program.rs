@@ -43,13 +43,6 @@ pub(crate) enum Node {
         left: Box<Node>,
         right: Box<Node>,
     },
-    /// Compares an attribute with a number. Only values of the stored types match.
-    CompareStored {
-        operator: BinaryOperator,
-        field: usize,
-        number: Value,
-        types: NumberTypes,
-    },
     Calculate {
         operator: BinaryOperator,
         left: Box<Node>,
@@ -59,30 +52,10 @@ pub(crate) enum Node {
     Or(Box<Node>, Box<Node>),
 }
 
-/// Types of stored numbers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct NumberTypes {
-    integers: bool,
-    floats: bool,
-}
-
-/// How an attribute compares with a number in the query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Numbers {
-    /// An attribute matches only if it is stored with the type of a number that the expression compares
-    /// it with: `span.x = 500` does not find the float 500.
-    Stored,
-    /// Integers and floats match each other.
-    Any,
-}
-
 impl Program {
-    pub(crate) fn compile(expression: &Expr, numbers: Numbers) -> Result<Self, EvaluationError> {
+    pub(crate) fn compile(expression: &Expr) -> Result<Self, EvaluationError> {
         let mut compiler = Compiler::default();
-        let mut root = compiler.compile(expression)?;
-        if numbers == Numbers::Stored {
-            compiler.restrict(&mut root);
-        }
+        let root = compiler.compile(expression)?;
         Ok(Self {
             root,
             fields: compiler.fields,
@@ -137,15 +110,6 @@ impl Node {
                 &left.evaluate(field, is_root),
                 &right.evaluate(field, is_root),
             )),
-            Node::CompareStored {
-                operator,
-                field: index,
-                number,
-                types,
-            } => {
-                let value = field(*index);
-                Value::Bool(types.contain(&value) && compare(*operator, &value, number))
-            }
             Node::Calculate {
                 operator,
                 left,
@@ -183,7 +147,6 @@ impl Node {
             | Node::CompareNil { .. }
             | Node::Match { .. }
             | Node::Compare { .. }
-            | Node::CompareStored { .. }
             | Node::And(..)
             | Node::Or(..) => true,
         }
@@ -193,7 +156,7 @@ impl Node {
     pub(crate) fn visit_fields(&self, visit: &mut impl FnMut(usize)) {
         match self {
             Node::Literal(_) | Node::IsRoot => {}
-            Node::Field(index) | Node::CompareStored { field: index, .. } => visit(*index),
+            Node::Field(index) => visit(*index),
             Node::Not(operand)
             | Node::Negate(operand)
             | Node::CompareNil { operand, .. }
@@ -212,7 +175,7 @@ impl Node {
     pub(crate) fn reads_parents(&self) -> bool {
         match self {
             Node::IsRoot => true,
-            Node::Literal(_) | Node::Field(_) | Node::CompareStored { .. } => false,
+            Node::Literal(_) | Node::Field(_) => false,
             Node::Not(operand)
             | Node::Negate(operand)
             | Node::CompareNil { operand, .. }
@@ -225,25 +188,9 @@ impl Node {
     }
 }
 
-impl NumberTypes {
-    /// Returns whether a value has one of the types. Other values than numbers do not match anyway.
-    fn contain(self, value: &Value) -> bool {
-        match value {
-            Value::Int(_) => self.integers,
-            Value::Float(_) => self.floats,
-            Value::Array(elements) => elements
-                .first()
-                .is_some_and(|element| self.contain(element)),
-            _ => true,
-        }
-    }
-}
-
 #[derive(Default)]
 struct Compiler {
     fields: Vec<Field>,
-    /// For each field the types of the numbers that it is compared with.
-    types: Vec<NumberTypes>,
 }
 
 impl Compiler {
@@ -280,7 +227,7 @@ impl Compiler {
     }
 
     fn binary(
-        &mut self,
+        &self,
         operator: BinaryOperator,
         left: Node,
         right: Node,
@@ -357,30 +304,17 @@ impl Compiler {
         }
     }
 
-    fn comparison(&mut self, operator: BinaryOperator, left: Node, right: Node) -> Node {
+    fn comparison(&self, operator: BinaryOperator, left: Node, right: Node) -> Node {
         let (operator, left, right) = match (left, right) {
             (left @ Node::Literal(_), right @ Node::Field(_)) => (mirror(operator), right, left),
             other => (operator, other.0, other.1),
         };
         if let (Node::Field(index), Node::Literal(number)) = (&left, &right)
             && let Some(float) = number.as_number()
+            && self.fields.get(*index) == Some(&Field::Intrinsic(Intrinsic::NestedSetParent))
+            && let Some(node) = root_test(operator, float)
         {
-            match self.fields.get(*index) {
-                Some(Field::Intrinsic(Intrinsic::NestedSetParent)) => {
-                    if let Some(node) = root_test(operator, float) {
-                        return node;
-                    }
-                }
-                Some(Field::AnyScope(_) | Field::Scoped(..)) => {
-                    if let Some(types) = self.types.get_mut(*index) {
-                        match number {
-                            Value::Float(_) => types.floats = true,
-                            _ => types.integers = true,
-                        }
-                    }
-                }
-                _ => {}
-            }
+            return node;
         }
         Node::Compare {
             operator,
@@ -395,39 +329,8 @@ impl Compiler {
             .position(|known| known == field)
             .unwrap_or_else(|| {
                 self.fields.push(field.clone());
-                self.types.push(NumberTypes::default());
                 self.fields.len() - 1
             })
-    }
-
-    /// Restricts comparisons of attributes with numbers to the stored types.
-    fn restrict(&self, node: &mut Node) {
-        match node {
-            Node::Compare {
-                operator,
-                left,
-                right,
-            } => {
-                if let (Node::Field(index), Node::Literal(number)) = (&**left, &**right)
-                    && number.as_number().is_some()
-                    && let Some(Field::AnyScope(_) | Field::Scoped(..)) = self.fields.get(*index)
-                {
-                    let types = self.types.get(*index).copied().unwrap_or_default();
-                    *node = Node::CompareStored {
-                        operator: *operator,
-                        field: *index,
-                        number: number.clone(),
-                        types,
-                    };
-                }
-            }
-            Node::Not(operand) => self.restrict(operand),
-            Node::And(left, right) | Node::Or(left, right) => {
-                self.restrict(left);
-                self.restrict(right);
-            }
-            _ => {}
-        }
     }
 }
 

@@ -26,7 +26,7 @@ pub enum Value {
     Status(Status),
     /// The kind of a span.
     Kind(Kind),
-    /// A list of strings, integers, floats or booleans, all of one type.
+    /// A list of strings, of numbers or of booleans.
     ///
     /// An empty list also stands for an attribute that exists, but whose value a query cannot use:
     /// bytes, a map, a list of mixed types or no value at all. It is neither equal to `nil` nor

@@ -1,5 +1,6 @@
 //! Converts stored values to those of TraceQL.
 
+use std::mem::discriminant;
 use std::sync::Arc;
 
 use otlp::AnyValue;
@@ -36,9 +37,11 @@ fn usable_list(message: &[u8]) -> Arc<[Value]> {
             Ok(AnyValue::Bool(value)) => Value::Bool(value),
             _ => return Arc::default(),
         };
-        let is_same_type = list
-            .first()
-            .is_none_or(|first| std::mem::discriminant(first) == std::mem::discriminant(&value));
+        // JavaScript has one type of numbers, and sends `[1, 2.5]` as an integer and a float.
+        let is_number = |value: &Value| matches!(value, Value::Int(_) | Value::Float(_));
+        let is_same_type = list.first().is_none_or(|first| {
+            discriminant(first) == discriminant(&value) || (is_number(first) && is_number(&value))
+        });
         if !is_same_type {
             return Arc::default();
         }

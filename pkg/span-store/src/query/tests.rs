@@ -19,7 +19,7 @@ use traceql::value::Kind;
 use traceql::{NeededValues, Options, Plan, TimeRange, Value};
 
 use super::*;
-use crate::testing::{int, record, service, span, text as string};
+use crate::testing::{attribute, int, list, record, service, span, text as string};
 use crate::{SpanFsync, SpanStore, SpanStoreMetrics, StoreConfig};
 
 /// What a query sees of a span, with the values as text.
@@ -371,7 +371,7 @@ fn expected_attributes(scope: Scope, attributes: &[KeyValue]) -> BTreeMap<Column
             let items: Vec<_> = items.collect::<Option<_>>()?;
             let kinds: BTreeSet<_> = items
                 .iter()
-                .map(|it| format!("{it:?}")[..3].to_owned())
+                .map(|it| format!("{it:?}")[..3].replace("Flo", "Int"))
                 .collect();
             (kinds.len() == 1).then(|| Value::Array(items.into()))
         }
@@ -852,6 +852,36 @@ fn flipped_bit_in_a_block_is_reported_or_changes_nothing() {
         let outcome = runner().run(&evaluation, &scope).unwrap();
         if outcome.unreadable.is_empty() {
             assert_eq!(outcome.part, expected, "byte {position}");
+        }
+    }
+}
+
+#[test]
+fn numbers_compare_by_value_also_in_blocks_with_only_the_other_type() {
+    use any_value::Value::{DoubleValue, IntValue};
+    let costs = [
+        attribute("cost", Some(DoubleValue(1.5))),
+        int("cost", 3),
+        attribute("cost", Some(DoubleValue(0.25))),
+        list("cost", [IntValue(-1), DoubleValue(-2.5)]),
+    ];
+    let push = |(trace, cost)| {
+        let mut span = span(trace, 1, 0, START_NS, "a");
+        span.attributes = vec![cost];
+        vec![service("shop", vec![span])]
+    };
+    let pushes: Vec<_> = (1..).zip(costs).map(push).collect();
+    for blocks in [0, 0b1000, 0b1111] {
+        let store = Store::with_pushes(&pushes, blocks);
+        for (query, expected) in [
+            ("{ span.cost > 1 } | count_over_time()", 2.0),
+            ("{ span.cost > 2.5 } | count_over_time()", 1.0),
+            ("{ span.cost = 3.0 } | count_over_time()", 1.0),
+            ("{ .cost < -2 } | count_over_time()", 1.0),
+            ("{ span.cost > 0 } | sum_over_time(span.cost)", 4.75),
+        ] {
+            let value = metrics(query, &store).series[0].samples[0].value;
+            assert_eq!(value, expected, "{query} {blocks}");
         }
     }
 }

@@ -35,6 +35,20 @@ fn values_compare_by_type_and_numbers_by_value() {
             Value::Int(9_007_199_254_740_992),
             false,
         ),
+        (
+            "large integer and float",
+            Value::Int((1 << 53) + 1),
+            Greater,
+            Value::Float(2f64.powi(53)),
+            true,
+        ),
+        (
+            "float above all integers",
+            Value::Float(2f64.powi(63)),
+            Greater,
+            Value::Int(i64::MAX),
+            true,
+        ),
         ("string and integer", text("5"), Equal, Value::Int(5), false),
         (
             "string and integer differ in type",

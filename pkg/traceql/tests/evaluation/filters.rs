@@ -34,11 +34,11 @@ fn filters_select_the_spans_that_the_specification_names() {
             .with_event("retry", "type", text("Reset")),
     ];
     let cases: &[(&str, &[&str])] = &[
-        // Literals match values of their own type.
-        ("{ span.v = 500 }", &["int", "list"]),
-        ("{ span.v = 500.0 }", &["float"]),
+        // Numbers compare by value, but not with strings.
+        ("{ span.v = 500 }", &["float", "int", "list"]),
+        ("{ span.v = 500.0 }", &["float", "int", "list"]),
         ("{ span.v = \"500\" }", &["string"]),
-        // Two types in one filter: both are numbers.
+        ("{ span.v < 0.5 }", &["zero"]),
         (
             "{ span.v > 499.5 && span.v <= 500 }",
             &["float", "int", "list"],
@@ -47,7 +47,7 @@ fn filters_select_the_spans_that_the_specification_names() {
         ("{ span.v != 500 }", &["huge", "list", "zero"]),
         (
             "{ !(span.v = 500) }",
-            &["bytes", "events", "float", "huge", "none", "string", "zero"],
+            &["bytes", "events", "huge", "none", "string", "zero"],
         ),
         ("{ span.v = nil }", &["events", "none"]),
         (

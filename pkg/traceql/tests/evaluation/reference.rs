@@ -24,13 +24,6 @@ struct Trace<'a> {
 /// A set of spans of a trace, by position, with the values of `by()`.
 type Group = Vec<usize>;
 
-/// How a filter compares attributes with numbers.
-#[derive(Clone, Copy, PartialEq)]
-enum Numbers {
-    Stored,
-    Any,
-}
-
 pub(crate) fn evaluate(query: &MetricsQuery, range: &TimeRange, spans: &[Span]) -> Series {
     let mut counted: Vec<(Trace<'_>, Vec<usize>)> = Vec::new();
     for trace in traces(spans) {
@@ -271,20 +264,19 @@ impl<'a> Trace<'a> {
 
 fn select(trace: &Trace<'_>, pipeline: &Pipeline) -> Vec<usize> {
     let all = (0..trace.spans.len()).collect();
-    let mut groups: Vec<Group> = vec![spansets(trace, &pipeline.spansets, all, Numbers::Stored)];
+    let mut groups: Vec<Group> = vec![spansets(trace, &pipeline.spansets, all)];
     for stage in &pipeline.stages {
         groups.retain(|group| !group.is_empty());
         groups = match stage {
             Stage::Spansets(expression) => groups
                 .into_iter()
-                .map(|group| spansets(trace, expression, group, Numbers::Any))
+                .map(|group| spansets(trace, expression, group))
                 .collect(),
             Stage::GroupBy(expression) => {
                 let mut split: BTreeMap<(usize, String), Group> = BTreeMap::new();
                 for (number, group) in groups.iter().enumerate() {
                     for index in group {
-                        let value =
-                            calculate(trace, *index, None, None, expression, &NumberTypes::Any);
+                        let value = calculate(trace, *index, None, None, expression);
                         split
                             .entry((number, format!("{value:?}")))
                             .or_default()
@@ -314,16 +306,7 @@ fn select(trace: &Trace<'_>, pipeline: &Pipeline) -> Vec<usize> {
 
 fn scalar(trace: &Trace<'_>, group: &Group, aggregate: &Aggregate) -> Option<f64> {
     let values = |expression: &Expr| {
-        let value = |index: &usize| {
-            number(&calculate(
-                trace,
-                *index,
-                None,
-                None,
-                expression,
-                &NumberTypes::Any,
-            ))
-        };
+        let value = |index: &usize| number(&calculate(trace, *index, None, None, expression));
         Some(group.iter().filter_map(value).collect::<Vec<f64>>())
             .filter(|values| !values.is_empty())
     };
@@ -342,12 +325,12 @@ fn scalar(trace: &Trace<'_>, group: &Group, aggregate: &Aggregate) -> Option<f64
     }
 }
 
-fn spansets(trace: &Trace<'_>, expression: &SpansetExpr, group: Group, numbers: Numbers) -> Group {
+fn spansets(trace: &Trace<'_>, expression: &SpansetExpr, group: Group) -> Group {
     let (operator, left, right) = match expression {
         SpansetExpr::Filter(filter) => {
             return group
                 .into_iter()
-                .filter(|index| matches(trace, *index, filter, numbers))
+                .filter(|index| matches(trace, *index, filter))
                 .collect();
         }
         SpansetExpr::Combined {
@@ -356,8 +339,8 @@ fn spansets(trace: &Trace<'_>, expression: &SpansetExpr, group: Group, numbers: 
             right,
         } => (operator, left, right),
     };
-    let left = spansets(trace, left, group.clone(), numbers);
-    let right = spansets(trace, right, group, numbers);
+    let left = spansets(trace, left, group.clone());
+    let right = spansets(trace, right, group);
     let mut found = match operator {
         SpansetOperator::And if left.is_empty() || right.is_empty() => Vec::new(),
         SpansetOperator::And | SpansetOperator::Or => [left, right].concat(),
@@ -391,22 +374,8 @@ fn spansets(trace: &Trace<'_>, expression: &SpansetExpr, group: Group, numbers: 
     found
 }
 
-/// Which stored numbers an attribute may have to match: any, or for each attribute the types of the numbers
-/// that the filter compares it with.
-enum NumberTypes {
-    Any,
-    Stored(Vec<(Field, bool)>),
-}
-
 /// A filter is true if it is for one event (or none) and one link (or none).
-fn matches(trace: &Trace<'_>, index: usize, filter: &Expr, numbers: Numbers) -> bool {
-    let mut types = Vec::new();
-    collect_types(filter, &mut types);
-    let types = if numbers == Numbers::Any {
-        NumberTypes::Any
-    } else {
-        NumberTypes::Stored(types)
-    };
+fn matches(trace: &Trace<'_>, index: usize, filter: &Expr) -> bool {
     let span = trace.spans[index];
     let choices = |count: usize| {
         if count == 0 {
@@ -419,28 +388,8 @@ fn matches(trace: &Trace<'_>, index: usize, filter: &Expr, numbers: Numbers) -> 
     choices(span.events.len()).into_iter().any(|event| {
         links
             .iter()
-            .any(|link| calculate(trace, index, event, *link, filter, &types) == Value::Bool(true))
+            .any(|link| calculate(trace, index, event, *link, filter) == Value::Bool(true))
     })
-}
-
-fn collect_types(expression: &Expr, types: &mut Vec<(Field, bool)>) {
-    match expression {
-        Expr::Literal(_) | Expr::Attribute(_) => {}
-        Expr::Unary { operand, .. } => collect_types(operand, types),
-        Expr::Binary { left, right, .. } => {
-            match (&**left, &**right) {
-                (Expr::Attribute(attribute), Expr::Literal(value))
-                | (Expr::Literal(value), Expr::Attribute(attribute))
-                    if number(value).is_some() =>
-                {
-                    types.push((attribute.field.clone(), matches!(value, Value::Float(_))));
-                }
-                _ => {}
-            }
-            collect_types(left, types);
-            collect_types(right, types);
-        }
-    }
 }
 
 fn calculate(
@@ -449,9 +398,8 @@ fn calculate(
     event: Option<usize>,
     link: Option<usize>,
     expression: &Expr,
-    types: &NumberTypes,
 ) -> Value {
-    let value = |expression| calculate(trace, index, event, link, expression, types);
+    let value = |expression| calculate(trace, index, event, link, expression);
     match expression {
         Expr::Literal(value) => value.clone(),
         Expr::Attribute(attribute) => field_value(trace, index, event, link, &attribute.field),
@@ -499,39 +447,10 @@ fn calculate(
                 | BinaryOperator::Divide
                 | BinaryOperator::Modulo
                 | BinaryOperator::Power => arithmetic(*operator, &left_value, &right_value),
-                _ => {
-                    let is_stored = has_stored_type(types, left, right, &left_value, &right_value);
-                    Value::Bool(is_stored && compare(*operator, &left_value, &right_value))
-                }
+                _ => Value::Bool(compare(*operator, &left_value, &right_value)),
             }
         }
     }
-}
-
-fn has_stored_type(
-    types: &NumberTypes,
-    left: &Expr,
-    right: &Expr,
-    left_value: &Value,
-    right_value: &Value,
-) -> bool {
-    let NumberTypes::Stored(types) = types else {
-        return true;
-    };
-    let (attribute, literal, value) = match (left, right) {
-        (Expr::Attribute(attribute), Expr::Literal(literal)) => (attribute, literal, left_value),
-        (Expr::Literal(literal), Expr::Attribute(attribute)) => (attribute, literal, right_value),
-        _ => return true,
-    };
-    if number(literal).is_none() || matches!(attribute.field, Field::Intrinsic(_)) {
-        return true;
-    }
-    let element = match value {
-        Value::Array(elements) => elements.first().cloned().unwrap_or_default(),
-        other => other.clone(),
-    };
-    let is_float = matches!(element, Value::Float(_));
-    number(&element).is_none() || types.contains(&(attribute.field.clone(), is_float))
 }
 
 fn compare(operator: BinaryOperator, left: &Value, right: &Value) -> bool {

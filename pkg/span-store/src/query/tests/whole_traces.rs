@@ -3,7 +3,6 @@
 use super::*;
 use crate::assemble_trace;
 use crate::protobuf::push_field;
-use crate::testing::attribute;
 
 /// Returns trace 1 from the stores of some nodes.
 fn assembled(nodes: &[&Store]) -> TracesData {
