@@ -238,7 +238,7 @@ impl DecodedSpans {
 }
 
 /// Returns an id as a number. Shorter ids are padded with zeros on the left.
-fn id(bytes: &[u8]) -> u64 {
+pub(crate) fn id(bytes: &[u8]) -> u64 {
     match bytes.try_into() {
         Ok(bytes) => u64::from_be_bytes(bytes),
         Err(_) => bytes

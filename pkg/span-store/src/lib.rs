@@ -31,6 +31,7 @@ mod tenant_spans;
 mod testing;
 mod trace_assembly;
 mod trace_builder;
+mod unique_spans;
 
 pub use block::Block;
 pub use block_reader::BlockError;

@@ -20,7 +20,8 @@ use std::time::Instant;
 use hashbrown::{HashMap, HashSet};
 use model::TenantId;
 use parking_lot::Mutex;
-use traceql::{EvaluationError, SpanColumns, Value};
+use traceql::columns::ColumnKey;
+use traceql::{EvaluationError, Projection, SpanColumns, Value};
 
 use crate::Snapshot;
 use crate::block_reader::{BlockError, FooterCache};
@@ -32,7 +33,7 @@ use chunk_cache::ChunkCache;
 use cpu_permits::CpuPermits;
 pub use evaluation::Evaluation;
 use source::Source;
-use trace_join::{merge, select, shared_keys, take_traces, trace_key};
+use trace_join::{merge, select, shared_keys, take_traces, trace_key, with_unique_spans};
 
 /// How long before and after the time range of a query the other spans of a trace are searched.
 const MAX_TRACE_DISTANCE_NS: u64 = 3600 * 1_000_000_000;
@@ -165,7 +166,13 @@ impl QueryRunner {
         evaluation: &E,
         scope: &QueryScope,
     ) -> Result<QueryOutcome<E::Part>, QueryError> {
-        let has_whole_traces = evaluation.projection().needs_whole_traces;
+        let mut projection = evaluation.projection().clone();
+        let has_whole_traces = projection.needs_whole_traces;
+        if has_whole_traces {
+            // `with_unique_spans` reads these.
+            projection.has_span_ids = true;
+            projection.columns.insert(ColumnKey::Kind);
+        }
         let distance = if has_whole_traces {
             MAX_TRACE_DISTANCE_NS
         } else {
@@ -174,7 +181,7 @@ impl QueryRunner {
         let (sources, in_range) = source::select(scope, distance);
         let progress = Progress::default();
         let keys = match has_whole_traces && sources.len() > 1 {
-            true => self.read_trace_keys(evaluation, scope, &sources, &progress)?,
+            true => self.read_trace_keys(&projection, scope, &sources, &progress)?,
             false => vec![Vec::new(); sources.len()],
         };
         let shared = shared_keys(&keys);
@@ -183,7 +190,7 @@ impl QueryRunner {
         let skipped = Mutex::new(Vec::from_iter(nearby));
         let needed = evaluation.needed_values();
         let load = |source: &Source| {
-            let columns = source.load(evaluation.projection(), &self.footers, &self.chunks);
+            let columns = source.load(&projection, &self.footers, &self.chunks);
             columns.map_err(|it| progress.note_unreadable(it)).ok()
         };
         let evaluate =
@@ -207,7 +214,7 @@ impl QueryRunner {
                     let taken = take_traces(Arc::make_mut(&mut columns), &shared);
                     progress.add_joined(source.order, taken, scope)?;
                 }
-                evaluation.add(part, &columns)?;
+                add_spans(evaluation, part, &columns)?;
                 if let Some(columns) = Arc::into_inner(columns) {
                     buffer_pool::recycle_columns(columns);
                 }
@@ -253,15 +260,15 @@ impl QueryRunner {
     }
 
     /// Returns the keys of the traces in each source.
-    fn read_trace_keys<E: Evaluation>(
+    fn read_trace_keys(
         &self,
-        evaluation: &E,
+        projection: &Projection,
         scope: &QueryScope,
         sources: &[Source],
         progress: &Progress,
     ) -> Result<Vec<Vec<u64>>, QueryError> {
         let read = |lists: &mut Vec<_>, source: &Source| {
-            match source.trace_ids(evaluation.projection(), &self.footers, &self.chunks) {
+            match source.trace_ids(projection, &self.footers, &self.chunks) {
                 Ok(ids) => lists.push((source.order, ids.iter().map(trace_key).collect())),
                 Err(error) => progress.note_unreadable(error),
             }
@@ -297,7 +304,7 @@ impl QueryRunner {
                 let parts: Vec<_> = joined.iter().map(|it| select(it, is_in_group)).collect();
                 merge(&parts)
             };
-            Ok(evaluation.add(part, &columns)?)
+            Ok(add_spans(evaluation, part, &columns)?)
         };
         self.for_each(scope, &groups, || evaluation.start(), evaluate)
     }
@@ -362,6 +369,20 @@ impl From<EvaluationError> for QueryError {
             other => Self::Evaluation(other),
         }
     }
+}
+
+/// Adds spans to a part. Duplicates and shared ids can be resolved only in whole traces.
+fn add_spans<E: Evaluation>(
+    evaluation: &E,
+    part: &mut E::Part,
+    spans: &SpanColumns,
+) -> Result<(), EvaluationError> {
+    if evaluation.projection().needs_whole_traces
+        && let Some(unique) = with_unique_spans(spans)
+    {
+        return evaluation.add(part, &unique);
+    }
+    evaluation.add(part, spans)
 }
 
 /// Returns the length of the text in a value.

@@ -266,6 +266,15 @@ fn pushes() -> impl Strategy<Value = Vec<Vec<ResourceSpans>>> {
     prop::collection::vec(prop::collection::vec(resource, 1..3), 1..8)
 }
 
+fn with_distinct_ids(mut pushes: Vec<Vec<ResourceSpans>>) -> Vec<Vec<ResourceSpans>> {
+    let resources = pushes.iter_mut().flatten();
+    let scopes = resources.flat_map(|resource| &mut resource.scope_spans);
+    for (id, span) in (1_u64..).zip(scopes.flat_map(|scope| &mut scope.spans)) {
+        span.span_id = id.to_be_bytes().to_vec();
+    }
+    pushes
+}
+
 fn expected_rows(pushes: &[Vec<ResourceSpans>]) -> Vec<Row> {
     let mut rows = Vec::new();
     for resource_spans in pushes.iter().flatten() {
@@ -470,6 +479,7 @@ proptest! {
 
     #[test]
     fn forall_spans_a_query_reads_what_was_received(pushes in pushes(), blocks in any::<u64>()) {
+        let pushes = with_distinct_ids(pushes);
         let store = Store::with_pushes(&pushes, blocks);
         let outcome = runner().run(&CollectRows(everything()), &store.scope()).unwrap();
 

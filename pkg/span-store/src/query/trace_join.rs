@@ -10,7 +10,13 @@ use hashbrown::{HashMap, HashSet, HashTable};
 use telemetry::Expected as _;
 use traceql::Value;
 use traceql::columns::{ChildRows, Column, ColumnKey, SpanColumns, TraceRows};
+use traceql::value::Kind;
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::unique_spans::{SpanIdentity, resolve};
+
+/// The number of spans up to which comparing all pairs of ids replaces sorting them.
+const SMALL_TRACE: usize = 16;
 
 /// A position in the columns of one of several sources.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +92,64 @@ pub(super) fn merge(sources: &[SpanColumns]) -> SpanColumns {
     }
     let sources: Vec<_> = sources.iter().collect();
     gather(&sources, traces, &rows)
+}
+
+/// Returns whole traces with each span once and unique ids; `None` if they have that already. The columns must
+/// include ids and kinds.
+pub(super) fn with_unique_spans(columns: &SpanColumns) -> Option<SpanColumns> {
+    let mut buffer = Vec::new();
+    let mut needs_resolving = |rows: Range<usize>| {
+        let ids = columns.span_ids.get(rows).expected();
+        has_repeated_id(ids.unwrap_or_default(), &mut buffer)
+    };
+    if !columns.traces.ranges().any(&mut needs_resolving) {
+        return None;
+    }
+    let kinds = columns.columns.get(&ColumnKey::Kind).expected()?;
+    let number = |numbers: &[u64], row: usize| numbers.get(row).expected().copied().unwrap_or(0);
+    let identity = |row: usize| SpanIdentity {
+        id: number(&columns.span_ids, row),
+        parent_id: number(&columns.parent_ids, row),
+        kind: match kinds.value(row) {
+            Value::Kind(kind) => *kind,
+            _ => Kind::Unspecified,
+        },
+        start_ns: number(&columns.starts_ns, row),
+    };
+    let mut traces = TraceRows::default();
+    let (mut rows, mut span_ids, mut parent_ids) = (Vec::new(), Vec::new(), Vec::new());
+    for (id, range) in trace_ranges(&columns.traces) {
+        let keep = |(position, span): (usize, SpanIdentity)| {
+            let row = (range.start + position) as u32;
+            rows.push(Place { source: 0, row });
+            span_ids.push(span.id);
+            parent_ids.push(span.parent_id);
+        };
+        let spans = range.clone().map(identity);
+        if needs_resolving(range.clone()) {
+            resolve(spans).into_iter().for_each(keep);
+        } else {
+            spans.enumerate().for_each(keep);
+        }
+        traces.ids.push(*id);
+        traces.ends.push(rows.len() as u32);
+    }
+    Some(SpanColumns {
+        span_ids,
+        parent_ids,
+        ..gather(&[columns], traces, &rows)
+    })
+}
+
+fn has_repeated_id(ids: &[u64], buffer: &mut Vec<u64>) -> bool {
+    if ids.len() <= SMALL_TRACE {
+        let is_repeated = |(position, id)| ids.iter().take(position).any(|earlier| earlier == id);
+        return ids.iter().enumerate().any(is_repeated);
+    }
+    ids.clone_into(buffer);
+    buffer.sort_unstable();
+    buffer.dedup();
+    buffer.len() < ids.len()
 }
 
 fn places(source: u32, rows: Range<usize>) -> impl Iterator<Item = Place> {

@@ -1,7 +1,10 @@
 //! Traces as clients see them.
 
+use proto::otlp::trace::span::SpanKind;
+
 use super::*;
 use crate::assemble_trace;
+use crate::decode::id;
 use crate::protobuf::push_field;
 
 /// Returns trace 1 from the stores of some nodes.
@@ -74,8 +77,89 @@ fn invalid_text_and_malformed_event_do_not_empty_a_trace() {
     assert_eq!(spans[0].events, [span::Event::default()]);
 }
 
+/// Returns a push with one span of trace 1.
+fn push(name: &str, kind: SpanKind, id: u64, parent: u64, start: u64) -> Vec<ResourceSpans> {
+    let mut span = span(1, id, parent, START_NS + start, name);
+    span.set_kind(kind);
+    vec![service(name, vec![span])]
+}
+
+fn count(spans: &str, store: &Store) -> f64 {
+    metrics(&format!("{spans} | count_over_time()"), store).series[0].samples[0].value
+}
+
+#[test]
+fn server_with_the_id_of_its_client_is_between_it_and_the_children() {
+    let pushes = [
+        push("sql", SpanKind::Client, 3, 2, 30),
+        // The server's clock is behind.
+        push("serve", SpanKind::Server, 2, 1, 5),
+        push("sql again", SpanKind::Client, 4, 2, 50),
+        push("retry", SpanKind::Server, 2, 0, 40),
+        push("call", SpanKind::Client, 2, 1, 10),
+        push("root", SpanKind::Server, 1, 0, 0),
+    ];
+    for blocks in [0, 0b10, 0b10_0000, 0b11_1111] {
+        let store = Store::with_pushes(&pushes, blocks);
+        let spans = spans_in(assembled(&[&store]));
+        let named = |name: &str| spans.iter().find(|span| span.name == name).unwrap();
+        assert_eq!(named("call").span_id, 2_u64.to_be_bytes());
+        for (parent, child) in [
+            ("root", "call"),
+            ("call", "serve"),
+            ("serve", "sql"),
+            ("call", "retry"),
+            ("retry", "sql again"),
+        ] {
+            assert_eq!(
+                named(child).parent_span_id,
+                named(parent).span_id,
+                "{child}"
+            );
+            let query = format!("{{ name = `{parent}` }} > {{ name = `{child}` }}");
+            assert_eq!(count(&query, &store), 1.0, "{query} {blocks}");
+        }
+    }
+}
+
+#[test]
+fn span_that_came_in_two_requests_is_once_in_its_trace() {
+    for size in [2, 20] {
+        let chain = (1..=size).flat_map(|id| push("a", SpanKind::Server, id, id - 1, 0));
+        let pushes = vec![chain.collect::<Vec<_>>(); 2];
+        for blocks in 0..4 {
+            let store = Store::with_pushes(&pushes, blocks);
+            let of_two_nodes = assembled(&[&store, &store]);
+            assert_eq!(of_two_nodes.resource_spans.len(), 1);
+            assert_eq!(spans_in(of_two_nodes).len() as u64, size);
+            assert_eq!(count("{} > {}", &store), (size - 1) as f64);
+            assert_eq!(count("{} | count() > 0", &store), size as f64);
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn forall_traces_queries_see_the_unique_ids_of_the_trace(
+        spans in prop::collection::vec((1..4_i32, 1..6_u64, 0..6_u64, 0..2_u64), 1..30),
+        blocks in 0..16_u64,
+    ) {
+        let to_push = |&(kind, id, parent, start): &(i32, u64, u64, u64)| {
+            push("a", kind.try_into().unwrap(), id, parent, start)
+        };
+        let mut pushes: Vec<_> = spans.iter().map(to_push).collect();
+        let trace = spans_in(assembled(&[&Store::with_pushes(&pushes, 0)]));
+        pushes.reverse();
+        let store = Store::with_pushes(&pushes, blocks);
+        let rows = runner().run(&CollectRows(everything()), &store.scope()).unwrap().part.concat();
+
+        let in_trace: BTreeMap<_, _> = trace.iter().map(|span| (id(&span.span_id), id(&span.parent_span_id))).collect();
+        let in_query: BTreeMap<_, _> = rows.iter().map(|row| (row.span_id, row.parent_id)).collect();
+        prop_assert_eq!([trace.len(), rows.len(), in_trace.len()], [BTreeSet::from_iter(spans).len(); 3]);
+        prop_assert_eq!(in_trace, in_query);
+    }
 
     #[test]
     fn forall_spans_assembling_keeps_every_field(mut sent in some_span()) {
