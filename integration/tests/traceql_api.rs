@@ -205,6 +205,11 @@ async fn tags_are_offered(server: &Spanmill) -> anyhow::Result<()> {
         get_json(server, "/api/v2/search/tag/span.db.rows/values", &[]).await?,
         json!({"tagValues": [{"type": "int", "value": "5"}]})
     );
+    let of_frontend = [("q", "{ resource.service.name = `frontend` }")];
+    assert_eq!(
+        get_json(server, "/api/search/tags", &of_frontend).await?,
+        json!({"tagNames": ["service.name"]})
+    );
     let of_errors = [("q", "{ status = error }")];
     assert_eq!(
         get_json(server, "/api/v2/search/tag/name/values", &of_errors).await?,

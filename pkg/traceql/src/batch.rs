@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::ast::{Field, Intrinsic, Scope};
 use crate::columns::{ColumnKey, SpanColumns};
 use crate::limits::Options;
+use crate::matched_children::MatchedChildren;
 use crate::tree::TraceTree;
 use crate::value::{Kind, Status, Value};
 
@@ -67,9 +68,10 @@ impl<'a> Batch<'a> {
         self.spans.parent_ids.get(row) == Some(&0)
     }
 
-    /// Returns the root of a trace: the last one, if there are several.
-    pub(crate) fn root(&self, mut rows: Range<usize>) -> Option<usize> {
-        rows.rfind(|row| self.is_root(*row))
+    /// Returns the root of a trace: the earliest one, if there are several.
+    pub(crate) fn root(&self, rows: Range<usize>) -> Option<usize> {
+        let roots = rows.filter(|row| self.is_root(*row));
+        roots.min_by_key(|row| self.spans.starts_ns.get(*row))
     }
 
     /// Returns the values of a field, for a filter.
@@ -81,8 +83,12 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Returns the values of a field with one value for each span: that of the first event or link.
-    pub(crate) fn bind_to_spans<'b>(&'b self, field: &Field) -> Bound<'b> {
+    /// Returns the values of a field with one value for each span: that of the first matched event or link.
+    pub(crate) fn bind_to_spans<'b>(
+        &'b self,
+        field: &Field,
+        matched: &MatchedChildren,
+    ) -> Bound<'b> {
         let bound = match (self.bind(field), field) {
             (Bound::Dictionary(dictionary), Field::Intrinsic(Intrinsic::EventTimeSinceStart)) => {
                 Bound::Dictionary(dictionary.with_default(Value::Duration(0)))
@@ -93,9 +99,13 @@ impl<'a> Batch<'a> {
             (bound, _) => bound,
         };
         match bound {
-            Bound::Dictionary(dictionary) => Bound::Dictionary(self.first_child(dictionary)),
+            Bound::Dictionary(dictionary) => {
+                Bound::Dictionary(self.first_child(dictionary, matched))
+            }
             Bound::First(fields) => {
-                let fields = fields.into_iter().map(|field| self.first_child(field));
+                let fields = fields
+                    .into_iter()
+                    .map(|field| self.first_child(field, matched));
                 Bound::Dictionary(merge(fields.collect(), self.spans.len()))
             }
             other => other,
@@ -251,15 +261,19 @@ impl<'a> Batch<'a> {
         })
     }
 
-    /// Returns the value of the first event or link that has one.
-    fn first_child<'b>(&'b self, dictionary: Dictionary<'b>) -> Dictionary<'b> {
-        let children = match dictionary.axis {
+    /// Returns the value of the first matched event or link that has one.
+    fn first_child<'b>(
+        &'b self,
+        dictionary: Dictionary<'b>,
+        matched: &MatchedChildren,
+    ) -> Dictionary<'b> {
+        let (children, matched) = match dictionary.axis {
             Axis::Span => return dictionary,
-            Axis::Event => &self.spans.events,
-            Axis::Link => &self.spans.links,
+            Axis::Event => (&self.spans.events, &matched.events),
+            Axis::Link => (&self.spans.links, &matched.links),
         };
         let indexes = (0..self.spans.len()).map(|row| {
-            let mut rows = children.rows(row);
+            let mut rows = children.rows(row).filter(|child| matched.contains(*child));
             rows.find_map(|child| Some(dictionary.index(child)).filter(|index| *index != 0))
                 .unwrap_or(0) as u32
         });

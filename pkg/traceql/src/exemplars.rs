@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::ast::{Attribute, Field, Intrinsic, Scope};
 use crate::batch::{Batch, Bound, Position, format_trace_id};
 use crate::grouping::Assignment;
+use crate::matched_children::MatchedChildren;
 use crate::results::Label;
 use crate::time_range::TimeRange;
 use crate::value::Value;
@@ -41,6 +42,7 @@ pub(crate) struct Candidate {
 /// The fields that become labels of exemplars.
 pub(crate) struct LabelSource<'a> {
     batch: &'a Batch<'a>,
+    matched: &'a MatchedChildren,
     fields: &'a [Field],
     /// The position in `fields`, the name and the values of each field.
     bound: Vec<(usize, String, Bound<'a>)>,
@@ -163,9 +165,15 @@ impl Exemplars {
 }
 
 impl<'a> LabelSource<'a> {
-    pub(crate) fn new(batch: &'a Batch<'a>, fields: &'a [Field], has_whole_traces: bool) -> Self {
+    pub(crate) fn new(
+        batch: &'a Batch<'a>,
+        matched: &'a MatchedChildren,
+        fields: &'a [Field],
+        has_whole_traces: bool,
+    ) -> Self {
         Self {
             batch,
+            matched,
             fields,
             bound: Vec::new(),
             has_whole_traces,
@@ -192,8 +200,13 @@ impl<'a> LabelSource<'a> {
             });
             let readable =
                 scoped.filter(|(_, field)| self.has_whole_traces || !needs_whole_traces(field));
-            let bind =
-                |(index, field)| (index, field_name(&field), self.batch.bind_to_spans(&field));
+            let bind = |(index, field)| {
+                (
+                    index,
+                    field_name(&field),
+                    self.batch.bind_to_spans(&field, self.matched),
+                )
+            };
             self.bound = readable.map(bind).collect();
         }
         let mut labels: Vec<Label> = Vec::new();

@@ -5,9 +5,10 @@
 
 use std::ops::Range;
 
-use crate::ast::BinaryOperator;
+use crate::ast::{BinaryOperator, Field};
 use crate::batch::{Axis, Batch, Bound, Dictionary, Numbers, Position};
 use crate::bitmap::Bitmap;
+use crate::matched_children::MatchedChildren;
 use crate::program::{Node, Program};
 use crate::value::Value;
 
@@ -51,6 +52,23 @@ struct ChildTests<'a> {
 
 impl<'a> Filter<'a> {
     pub(crate) fn new(batch: &'a Batch<'a>, program: &'a Program) -> Self {
+        Self::with_fields(batch, program, |field| batch.bind(field))
+    }
+
+    /// Binds an expression that has one value for each span, from its matched events and links.
+    pub(crate) fn of_spans(
+        batch: &'a Batch<'a>,
+        program: &'a Program,
+        matched: &MatchedChildren,
+    ) -> Self {
+        Self::with_fields(batch, program, |field| batch.bind_to_spans(field, matched))
+    }
+
+    fn with_fields(
+        batch: &'a Batch<'a>,
+        program: &'a Program,
+        values: impl Fn(&Field) -> Bound<'a>,
+    ) -> Self {
         let mut is_read = vec![false; program.fields.len()];
         program.root.visit_fields(&mut |index| {
             if let Some(slot) = is_read.get_mut(index) {
@@ -59,7 +77,7 @@ impl<'a> Filter<'a> {
         });
         let bind = |(field, is_read)| {
             if is_read {
-                batch.bind(field)
+                values(field)
             } else {
                 Bound::Constant(Value::Nil)
             }
@@ -74,6 +92,11 @@ impl<'a> Filter<'a> {
 
     /// Removes the spans for which the expression is not true.
     pub(crate) fn retain(&self, rows: &mut Bitmap) {
+        self.retain_with_children(rows, &mut MatchedChildren::default());
+    }
+
+    /// Removes the spans for which the expression is not true, and notes the events and links for which it is.
+    pub(crate) fn retain_with_children(&self, rows: &mut Bitmap, matched: &mut MatchedChildren) {
         let mut conditions = Vec::new();
         self.split(&self.program.root, &mut conditions);
         let mut of_children = ChildTests::default();
@@ -97,6 +120,9 @@ impl<'a> Filter<'a> {
         }
         if !of_children.is_empty() {
             rows.retain(|row| self.any_child(row, &of_children));
+            for row in rows.rows() {
+                self.note_children(row, &of_children, matched);
+            }
         }
     }
 
@@ -251,10 +277,6 @@ impl<'a> Filter<'a> {
     /// Returns whether all conditions hold for the same event and link of a span. One without events is
     /// tested as if it had an event without any value.
     fn any_child(&self, row: usize, tests: &ChildTests<'a>) -> bool {
-        let or_none = |rows: Range<usize>| {
-            let none = rows.is_empty().then_some(None);
-            none.into_iter().chain(rows.map(Some))
-        };
         let events = || or_none(self.batch.spans.events.rows(row));
         let links = || or_none(self.batch.spans.links.rows(row));
         let all = |tests: &[Test<'a>], event, link| {
@@ -274,6 +296,27 @@ impl<'a> Filter<'a> {
                     all(&tests.of_links, None, link) && all(&tests.of_both, event, link)
                 })
             })
+    }
+
+    /// Notes the events and links by which a span has matched.
+    fn note_children(&self, row: usize, tests: &ChildTests<'a>, matched: &mut MatchedChildren) {
+        let events = self.batch.spans.events.rows(row);
+        let links = self.batch.spans.links.rows(row);
+        let all = |tests: &[Test<'a>], event, link| {
+            let position = Position { row, event, link };
+            tests.iter().all(|test| self.holds(test, position))
+        };
+        let is_event = |event| all(&tests.of_events, event, None);
+        let is_link = |link| all(&tests.of_links, None, link);
+        let are_independent = tests.of_both.is_empty();
+        matched.events.narrow(events.clone(), |event| {
+            let is_pair = |link| is_link(link) && all(&tests.of_both, Some(event), link);
+            is_event(Some(event)) && (are_independent || or_none(links.clone()).any(is_pair))
+        });
+        matched.links.narrow(links, |link| {
+            let is_pair = |event| is_event(event) && all(&tests.of_both, event, Some(link));
+            is_link(Some(link)) && (are_independent || or_none(events.clone()).any(is_pair))
+        });
     }
 
     fn evaluate(&self, node: &Node, position: Position) -> Value {
@@ -304,6 +347,12 @@ impl Test<'_> {
             Test::Constant(_) | Test::IsRoot | Test::Table { .. } | Test::Range { .. } => false,
         }
     }
+}
+
+/// Returns the events or links of a span, or one `None` if it has none.
+fn or_none(rows: Range<usize>) -> impl Iterator<Item = Option<usize>> {
+    let none = rows.is_empty().then_some(None);
+    none.into_iter().chain(rows.map(Some))
 }
 
 /// Returns the spans whose value has a true result.

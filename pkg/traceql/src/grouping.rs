@@ -2,6 +2,7 @@
 
 use hashbrown::HashMap;
 
+use crate::ast::Expr;
 use crate::batch::Dictionary;
 use crate::group_key::GroupKey;
 use crate::limits::{EvaluationError, check_size};
@@ -51,8 +52,7 @@ pub(crate) struct Assigner<'a> {
 /// How missing values identify a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MissingValues {
-    /// Their labels are left out. If all values are missing, the first one is the string "nil", which
-    /// also stands for lists.
+    /// Their labels are left out. If all values are missing, the first one is the string "nil".
     Named,
     /// Their labels are left out.
     Omitted,
@@ -229,8 +229,7 @@ impl MissingValues {
         }
         for value in &mut values {
             if let Value::Array(elements) = value {
-                let is_usable = !elements.is_empty();
-                *value = if is_usable { nil_label() } else { Value::Nil };
+                *value = list_label(elements);
             }
         }
         if self == MissingValues::Named
@@ -243,7 +242,20 @@ impl MissingValues {
     }
 }
 
-/// Returns the label value "nil", which stands for missing values and lists.
+/// Returns the label value of a list: its only element, as for most HTTP headers, or text such as `["a","b"]`.
+fn list_label(elements: &[Value]) -> Value {
+    match elements {
+        [] => Value::Nil,
+        [only] => only.clone(),
+        _ => {
+            let literals = elements.iter().cloned().map(Expr::Literal);
+            let texts: Vec<_> = literals.map(|literal| literal.to_string()).collect();
+            Value::String(format!("[{}]", texts.join(",")).into())
+        }
+    }
+}
+
+/// Returns the label value "nil", which stands for missing values, and in `compare()` for lists.
 pub(crate) fn nil_label() -> Value {
     Value::String("nil".into())
 }

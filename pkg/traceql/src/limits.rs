@@ -19,6 +19,8 @@ pub struct Options {
     /// Whether a span belongs to the time in which it ended, instead of the time in which it started. Only
     /// for ranges with one interval.
     pub counts_by_end: bool,
+    /// Whether lists remain lists in the labels of `by()`, instead of becoming text.
+    pub keeps_lists: bool,
     /// Stops the evaluation when it becomes true.
     pub is_canceled: Arc<AtomicBool>,
 }
@@ -69,6 +71,7 @@ impl Default for Options {
             max_cells: 10_000_000,
             max_result_values: usize::MAX,
             counts_by_end: false,
+            keeps_lists: false,
             is_canceled: Arc::default(),
         }
     }

@@ -53,7 +53,7 @@ impl NeededValues {
         }
     }
 
-    fn of_spansets(spansets: &SpansetExpr) -> Self {
+    pub(crate) fn of_spansets(spansets: &SpansetExpr) -> Self {
         match spansets {
             SpansetExpr::Filter(expression) => {
                 let mut values = Vec::new();

@@ -3,7 +3,8 @@
 use hashbrown::HashMap;
 
 use crate::ast::{
-    Aggregate, Attribute, BinaryOperator, Field, Pipeline, SpansetExpr, SpansetOperator, Stage,
+    Aggregate, Attribute, BinaryOperator, Field, Pipeline, RelationSelection, SpansetExpr,
+    SpansetOperator, Stage,
 };
 use crate::batch::Batch;
 use crate::bitmap::Bitmap;
@@ -11,6 +12,7 @@ use crate::columns::Projection;
 use crate::filter::Filter;
 use crate::group_key::GroupKey;
 use crate::limits::EvaluationError;
+use crate::matched_children::MatchedChildren;
 use crate::operators::holds;
 use crate::program::Program;
 use crate::projection::project_program;
@@ -36,6 +38,7 @@ pub(crate) struct Selection {
     pub(crate) rows: Bitmap,
     /// The group of each span within its trace, after `by()`.
     pub(crate) groups: Option<Groups>,
+    pub(crate) matched: MatchedChildren,
 }
 
 /// Groups of spans. Each belongs to one trace.
@@ -159,9 +162,11 @@ impl Selector {
         } else {
             Bitmap::new(batch.spans.len(), true)
         };
+        let mut matched = MatchedChildren::default();
         let mut selection = Selection {
-            rows: self.spansets.evaluate(batch, all, None),
+            rows: self.spansets.evaluate(batch, all, None, &mut matched),
             groups: None,
+            matched,
         };
         for stage in &self.stages {
             if selection.rows.is_empty() {
@@ -199,7 +204,7 @@ impl Selection {
         match stage {
             CompiledStage::Spansets(spansets) => {
                 let rows = std::mem::replace(&mut self.rows, Bitmap::new(0, false));
-                self.rows = spansets.evaluate(batch, rows, self.groups.as_ref());
+                self.rows = spansets.evaluate(batch, rows, self.groups.as_ref(), &mut self.matched);
             }
             CompiledStage::GroupBy(program) => self.group(batch, program),
             CompiledStage::Coalesce => self.groups = None,
@@ -209,7 +214,9 @@ impl Selection {
                 operator,
                 value,
             } => {
-                let filter = operand.as_ref().map(|operand| Filter::new(batch, operand));
+                let filter = operand
+                    .as_ref()
+                    .map(|operand| Filter::of_spans(batch, operand, &self.matched));
                 let (of_rows, count) = match &self.groups {
                     Some(groups) => (groups.of_rows.as_slice(), groups.values.len()),
                     None => (batch.trace_of_rows(), batch.spans.traces.ids.len()),
@@ -238,7 +245,7 @@ impl Selection {
     }
 
     fn group(&mut self, batch: &Batch<'_>, program: &Program) {
-        let filter = Filter::new(batch, program);
+        let filter = Filter::of_spans(batch, program, &self.matched);
         let previous = self.groups.take();
         let of_rows = previous
             .as_ref()
@@ -309,11 +316,17 @@ impl Spansets {
     }
 
     /// Selects among spans, separately for each group.
-    fn evaluate(&self, batch: &Batch<'_>, mut rows: Bitmap, groups: Option<&Groups>) -> Bitmap {
+    fn evaluate(
+        &self,
+        batch: &Batch<'_>,
+        mut rows: Bitmap,
+        groups: Option<&Groups>,
+        matched: &mut MatchedChildren,
+    ) -> Bitmap {
         match self {
             Spansets::Filter(program) => {
                 if !program.is_always_true() {
-                    Filter::new(batch, program).retain(&mut rows);
+                    Filter::new(batch, program).retain_with_children(&mut rows, matched);
                 }
                 rows
             }
@@ -322,8 +335,15 @@ impl Spansets {
                 left,
                 right,
             } => {
-                let left = left.evaluate(batch, rows.clone(), groups);
-                let right = right.evaluate(batch, rows, groups);
+                let left = match operator {
+                    // The spans of the left side are not in the result, so their events and links are not either.
+                    SpansetOperator::Structural {
+                        selection: RelationSelection::Related | RelationSelection::NotRelated,
+                        ..
+                    } => left.evaluate(batch, rows.clone(), groups, &mut matched.clone()),
+                    _ => left.evaluate(batch, rows.clone(), groups, matched),
+                };
+                let right = right.evaluate(batch, rows, groups, matched);
                 if *operator == SpansetOperator::Or {
                     let mut rows = left;
                     rows.unite(&right);

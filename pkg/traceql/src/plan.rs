@@ -143,7 +143,7 @@ impl Part {
                 (QueryPart::Comparison(part), Some(comparison)) => {
                     part.add(comparison, &batch, &selection.rows, plan)?;
                 }
-                (QueryPart::Series(part), _) => part.add(query, &batch, selection.rows, plan)?,
+                (QueryPart::Series(part), _) => part.add(query, &batch, &selection, plan)?,
                 _ => return Err(EvaluationError::DifferentQueries),
             }
         }

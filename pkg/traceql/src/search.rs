@@ -134,7 +134,7 @@ impl SearchPart {
             plan,
             batch: &batch,
             selection: &selection,
-            labels: LabelSource::new(&batch, &plan.fields, true),
+            labels: LabelSource::new(&batch, &selection.matched, &plan.fields, true),
             service: batch.bind(&Field::Scoped(Scope::Resource, "service.name".to_owned())),
             name: batch.bind(&Field::Intrinsic(Intrinsic::Name)),
             status: batch.bind(&Field::Intrinsic(Intrinsic::Status)),
@@ -192,12 +192,18 @@ impl SearchPart {
 }
 
 impl FoundTrace {
+    fn has_root(&self) -> bool {
+        !self.root_name.is_empty() || !self.root_service.is_empty()
+    }
+
     /// Adds what another node knows about the same trace.
     fn merge(&mut self, other: FoundTrace) {
+        // Parts do not have the start of their root, but it is usually their first span.
+        let takes_root = other.has_root() && (!self.has_root() || other.start_ns < self.start_ns);
         let end = (self.start_ns + self.duration_ns).max(other.start_ns + other.duration_ns);
         self.start_ns = self.start_ns.min(other.start_ns);
         self.duration_ns = end - self.start_ns;
-        if self.root_name.is_empty() && self.root_service.is_empty() {
+        if takes_root {
             self.root_name = other.root_name;
             self.root_service = other.root_service;
         }

@@ -2,12 +2,13 @@
 
 use crate::ast::{Field, Function};
 use crate::batch::{Batch, Bound, Dictionary, Numbers};
-use crate::bitmap::Bitmap;
 use crate::buckets::{doubling, fine_bucket};
 use crate::cells::Cells;
 use crate::exemplars::{Exemplars, LabelSource};
 use crate::grouping::{Assigner, Groups, MissingValues, nil_label};
 use crate::limits::{EvaluationError, check_size};
+use crate::matched_children::MatchedChildren;
+use crate::pipeline::Selection;
 use crate::plan::{Plan, QueryPlan};
 use crate::value::Value;
 use crate::well_known::is_well_known;
@@ -34,13 +35,14 @@ impl SeriesPart {
         &mut self,
         query: &QueryPlan,
         batch: &Batch<'_>,
-        rows: Bitmap,
+        selection: &Selection,
         plan: &Plan,
     ) -> Result<(), EvaluationError> {
+        let Selection { rows, matched, .. } = selection;
         let values = query
             .function
             .field()
-            .map(|field| Measured::new(batch, field));
+            .map(|field| Measured::new(batch, field, matched));
         let mut selected = rows.to_rows();
         match &values {
             None => {}
@@ -54,7 +56,7 @@ impl SeriesPart {
         }
 
         let dictionaries = query.by.iter().map(|attribute| {
-            let bound = batch.bind_to_spans(&attribute.field);
+            let bound = batch.bind_to_spans(&attribute.field, matched);
             let dictionary = bound.into_dictionary_of(&selected);
             if is_well_known(&attribute.field) {
                 dictionary.with_default(nil_label())
@@ -68,7 +70,9 @@ impl SeriesPart {
             range: &plan.range,
             starts_ns: &batch.spans.starts_ns,
             max_cells: plan.options.max_cells.min(u32::MAX as usize),
-            missing: if query.function.has_buckets() {
+            missing: if plan.options.keeps_lists {
+                MissingValues::Kept
+            } else if query.function.has_buckets() {
                 MissingValues::Omitted
             } else {
                 MissingValues::Named
@@ -101,7 +105,7 @@ impl SeriesPart {
         check_size(self.cells.len(), plan.options.max_cells)?;
 
         let has_whole_traces = plan.projection().needs_whole_traces;
-        let labels = LabelSource::new(batch, &query.label_fields, has_whole_traces);
+        let labels = LabelSource::new(batch, matched, &query.label_fields, has_whole_traces);
         self.exemplars.add(&plan.range, &spans, labels, |position| {
             match (&values, spans.rows.get(position)) {
                 (Some(values), Some(row)) => values.number(*row as usize),
@@ -160,8 +164,8 @@ enum Measured<'a> {
 }
 
 impl<'a> Measured<'a> {
-    fn new(batch: &'a Batch<'a>, field: &Field) -> Self {
-        match batch.bind_to_spans(field) {
+    fn new(batch: &'a Batch<'a>, field: &Field, matched: &MatchedChildren) -> Self {
+        match batch.bind_to_spans(field, matched) {
             Bound::Numbers(numbers) => Measured::Numbers(numbers),
             other => {
                 let dictionary = other.into_dictionary();

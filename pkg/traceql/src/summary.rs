@@ -106,9 +106,13 @@ impl SummaryPart {
         plan.options.check_canceled()?;
         let batch = Batch::new(spans, &plan.options);
         let in_range = Bitmap::from_values(&spans.starts_ns, |start| plan.range.contains(start));
-        let rows = plan.selector.select(&batch, &in_range).rows.to_rows();
+        let selection = plan.selector.select(&batch, &in_range);
+        let rows = selection.rows.to_rows();
         plan.options.check_canceled()?;
-        let by = plan.by.iter().map(|field| batch.bind_to_spans(field));
+        let by = plan
+            .by
+            .iter()
+            .map(|field| batch.bind_to_spans(field, &selection.matched));
         let by: Vec<_> = by.map(|field| field.into_dictionary_of(&rows)).collect();
         // One interval, so that a cell is a group.
         let whole = TimeRange::instant(plan.range.after_ns(), plan.range.until_ns());
@@ -122,7 +126,7 @@ impl SummaryPart {
         let found = assigner.assign(rows, &by)?;
 
         self.errors.resize(self.durations.groups.len(), 0);
-        let durations = batch.bind_to_spans(&Field::Intrinsic(Intrinsic::Duration));
+        let durations = batch.bind(&Field::Intrinsic(Intrinsic::Duration));
         let status = batch.bind(&Field::Intrinsic(Intrinsic::Status));
         for (group, row) in found.cells_and_rows() {
             let is_error = status.value(Position::of_span(row)) == Value::Status(Status::Error);

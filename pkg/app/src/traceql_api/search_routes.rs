@@ -113,7 +113,9 @@ impl ApiRequest {
         let mut names = TagNames::new();
         if self.has_spans() && wanted != Some(INTRINSIC) {
             let times = self.parameters.seconds()?;
-            let question = TagNamesQuestion { times };
+            let query = self.parameters.query().to_owned();
+            self.queries.check_query(&query)?;
+            let question = TagNamesQuestion { query, times };
             names = self.queries.ask(&self.tenants, question).await?.part;
         }
         let limit = self.parameters.number("limit", usize::MAX)?;

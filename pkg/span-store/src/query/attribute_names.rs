@@ -6,10 +6,12 @@ use std::sync::Arc;
 use hashbrown::HashSet;
 use otlp::{Request, Span, WireError};
 use telemetry::Expected as _;
-use traceql::ast::Scope;
+use traceql::ast::{Expr, Scope};
+use traceql::columns::{ChildRows, ColumnKey, Projection, SpanColumns};
+use traceql::{EvaluationError, NeededValues, Options, SpanFilter, TimeRange, Value};
 
 use super::source::{self, Source, Spans};
-use super::{Progress, QueryError, QueryOutcome, QueryRunner, QueryScope};
+use super::{Evaluation, Progress, QueryError, QueryOutcome, QueryRunner, QueryScope};
 use crate::block_reader::{BlockError, BlockReader, FooterCache};
 use crate::log::record::Record;
 use crate::protobuf::messages;
@@ -22,6 +24,12 @@ pub type AttributeNames = BTreeSet<(Scope, Arc<str>)>;
 pub(crate) struct KeySet {
     /// The keys of each scope, in the order of [`Scope::ALL`].
     keys: [HashSet<Box<[u8]>>; 5],
+}
+
+/// Collects the attributes of the spans that match a filter.
+struct MatchingNames {
+    filter: SpanFilter,
+    projection: Projection,
 }
 
 impl QueryRunner {
@@ -45,6 +53,82 @@ impl QueryRunner {
         };
         let names = self.for_each(scope, &sources, AttributeNames::new, read)?;
         Ok(progress.finish(names.into_iter().flatten().collect()))
+    }
+
+    /// Returns the attributes of the spans that match a filter and start in the time range. Without a condition, this is
+    /// [`Self::attribute_names`], which reads much less. This blocks the thread.
+    ///
+    /// # Errors
+    ///
+    /// [`QueryError`].
+    pub fn matching_attribute_names(
+        &self,
+        filter: Option<&Expr>,
+        scope: &QueryScope,
+    ) -> Result<QueryOutcome<AttributeNames>, QueryError> {
+        let condition = match filter {
+            None | Some(Expr::Literal(Value::Bool(true))) => return self.attribute_names(scope),
+            Some(condition) => condition,
+        };
+        let Ok(range) = TimeRange::instant(scope.from_ns.saturating_sub(1), scope.until_ns) else {
+            return Ok(Progress::default().finish(AttributeNames::new()));
+        };
+        let options = Options {
+            is_canceled: Arc::clone(&scope.is_canceled),
+            ..Options::default()
+        };
+        let filter = SpanFilter::new(condition, range, options)?;
+        let projection = Projection {
+            has_all_attributes: true,
+            ..filter.projection()
+        };
+        self.run(&MatchingNames { filter, projection }, scope)
+    }
+}
+
+impl Evaluation for MatchingNames {
+    type Part = AttributeNames;
+
+    fn projection(&self) -> &Projection {
+        &self.projection
+    }
+
+    fn needed_values(&self) -> NeededValues {
+        self.filter.needed_values().clone()
+    }
+
+    fn start(&self) -> AttributeNames {
+        AttributeNames::new()
+    }
+
+    fn add(&self, names: &mut AttributeNames, spans: &SpanColumns) -> Result<(), EvaluationError> {
+        let rows = self.filter.rows(spans)?;
+        let rows_of = |children: &ChildRows| -> Vec<usize> {
+            rows.iter().flat_map(|row| children.rows(*row)).collect()
+        };
+        for (columns, rows) in [
+            (&spans.columns, &rows),
+            (&spans.events.columns, &rows_of(&spans.events)),
+            (&spans.links.columns, &rows_of(&spans.links)),
+        ] {
+            for (key, column) in columns {
+                if let ColumnKey::Attribute(scope, name) = key
+                    && rows.iter().any(|row| column.index(*row) != 0)
+                {
+                    names.insert((*scope, Arc::clone(name)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn merge(
+        &self,
+        names: &mut AttributeNames,
+        other: AttributeNames,
+    ) -> Result<(), EvaluationError> {
+        names.extend(other);
+        Ok(())
     }
 }
 

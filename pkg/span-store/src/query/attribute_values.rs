@@ -100,6 +100,7 @@ impl QueryRunner {
         };
         let options = Options {
             is_canceled: Arc::clone(&scope.is_canceled),
+            keeps_lists: true,
             ..Options::default()
         };
         let plan = Plan::new(&query, range, options)?;
@@ -112,14 +113,19 @@ impl QueryRunner {
             }
         }
         counted.sort_by(|(left, _), (right, _)| right.total_cmp(left));
-        let values = counted.into_iter().take(limit);
+        let values = counted.into_iter().flat_map(|(_, value)| match value {
+            Value::Array(elements) => elements.to_vec(),
+            value => vec![value],
+        });
+        let mut known = HashSet::new();
+        let values = values.filter(|value| known.insert(value.fingerprint()));
         let to_value = |value: Value| match (field, &value) {
             (Field::Intrinsic(Intrinsic::Status), Value::String(word)) => to_status(word),
             (Field::Intrinsic(Intrinsic::Kind), Value::String(word)) => to_kind(word),
             _ => Some(value),
         };
         Ok(QueryOutcome {
-            part: values.filter_map(|(_, value)| to_value(value)).collect(),
+            part: values.filter_map(to_value).take(limit).collect(),
             unreadable: outcome.unreadable,
         })
     }

@@ -687,13 +687,7 @@ fn values_of_an_attribute_are_listed_and_filtered() {
         ),
     ] {
         let attribute = Attribute::parse(field).unwrap();
-        let filter = filter.map(|filter| match traceql::parse(filter).unwrap().body {
-            Body::Spans(Pipeline {
-                spansets: SpansetExpr::Filter(expression),
-                ..
-            }) => expression,
-            other => panic!("{other:?}"),
-        });
+        let filter = filter.map(condition);
         let scope = store.scope();
         let values = runner().attribute_values(&attribute.field, filter.as_ref(), 10, &scope);
         assert_eq!(values.unwrap().part, expected, "{field}");
@@ -893,5 +887,45 @@ fn numbers_compare_by_value_also_in_blocks_with_only_the_other_type() {
             let value = metrics(query, &store).series[0].samples[0].value;
             assert_eq!(value, expected, "{query} {blocks}");
         }
+    }
+}
+
+fn condition(filter: &str) -> traceql::ast::Expr {
+    match traceql::parse(filter).unwrap().body {
+        Body::Spans(Pipeline {
+            spansets: SpansetExpr::Filter(expression),
+            ..
+        }) => expression,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn names_and_elements_of_lists_follow_the_filter() {
+    let push = |(trace, name): (u8, &str)| {
+        let mut span = span(trace, 1, 0, START_NS, name);
+        span.attributes = vec![list(
+            &format!("of.{name}"),
+            [1, 2, 1].map(any_value::Value::IntValue),
+        )];
+        span.events = vec![span::Event {
+            attributes: vec![int(name, 1)],
+            ..span::Event::default()
+        }];
+        vec![service(name, vec![span])]
+    };
+    let filter = condition("{ resource.service.name = `a` && span.missing = nil }");
+    let expected = AttributeNames::from([
+        (Scope::Span, "of.a".into()),
+        (Scope::Resource, "service.name".into()),
+        (Scope::Event, "a".into()),
+    ]);
+    for blocks in 0..4 {
+        let store = Store::with_pushes(&[(1, "b"), (2, "a")].map(push), blocks);
+        let names = runner().matching_attribute_names(Some(&filter), &store.scope());
+        assert_eq!(names.unwrap().part, expected, "{blocks}");
+        let field = Attribute::parse("span.of.a").unwrap().field;
+        let values = runner().attribute_values(&field, Some(&filter), 10, &store.scope());
+        assert_eq!(values.unwrap().part, [1, 2].map(Value::Int), "{blocks}");
     }
 }

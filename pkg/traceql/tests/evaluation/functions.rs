@@ -5,7 +5,7 @@ use spanmill_traceql::value::Value;
 use spanmill_traceql::{EvaluationError, Options, Part, Plan, TimeRange, parse};
 
 use crate::shop::{SECOND, START, evaluate, instant, lines, minutes, span};
-use crate::spans::{Span, columns, text};
+use crate::spans::{Link, Span, columns, text};
 
 /// Returns spans in two minutes: A at the last moment of the first and B in the second.
 fn spans() -> Vec<Span> {
@@ -369,4 +369,66 @@ fn malformed_parts_are_rejected() {
             }
         }
     }
+}
+
+fn instant_lines(query: &str, spans: &[Span]) -> Vec<String> {
+    let mut lines = lines(&evaluate(query, instant(), Options::default(), spans).unwrap());
+    lines.sort();
+    lines
+}
+
+#[test]
+fn by_takes_the_event_or_link_that_matched() {
+    let link = |number| Link {
+        trace_id: 1,
+        span_id: 1,
+        attributes: vec![("n".to_owned(), Value::Int(number))],
+    };
+    let spans = [span(1, 1, 0, "A", 1, 1), span(1, 2, 1, "B", 1, 1)].map(|mut span| {
+        span.links = vec![link(1), link(2)];
+        span.with_event("retry", "level", text("info")).with_event(
+            "exception",
+            "level",
+            text("error"),
+        )
+    });
+    for (filter, by, expected) in [
+        ("{}", "event.level", r#""info" 2"#),
+        ("{ event.level = `error` }", "event.level", r#""error" 2"#),
+        ("{ .level = `error` }", "event:name", r#""exception" 2"#),
+        (
+            "{ .level = `error` } | { .level != nil }",
+            ".level",
+            r#""error" 2"#,
+        ),
+        ("{} > { .level = `error` }", ".level", r#""error" 1"#),
+        ("{ .level = `error` } > {}", ".level", r#""info" 1"#),
+        ("{ link.n > 1 }", "link.n", "2 2"),
+        ("{ link.n > 1 || .level = `none` }", "link.n", "2 2"),
+        ("{ link.n > 1 } | sum(link.n) = 4", "link.n", "2 2"),
+    ] {
+        let query = format!("{filter} | count_over_time() by ({by})");
+        assert_eq!(
+            instant_lines(&query, &spans),
+            [format!("{by}={expected}")],
+            "{query}"
+        );
+    }
+}
+
+#[test]
+fn by_tells_lists_apart() {
+    let lists: [&[&str]; 4] = [&["red"], &["red"], &["blue"], &["red", "blue"]];
+    let spans = lists.map(|teams| {
+        let teams = teams.iter().copied().map(text).collect();
+        span(1, 1, 0, "A", 1, 1).with("team", Value::Array(teams))
+    });
+    assert_eq!(
+        instant_lines("{} | count_over_time() by (.team)", &spans),
+        [
+            r#".team="[\"red\",\"blue\"]" 1"#,
+            r#".team="blue" 1"#,
+            r#".team="red" 2"#
+        ]
+    );
 }

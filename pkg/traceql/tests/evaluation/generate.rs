@@ -122,7 +122,7 @@ impl Random {
                             attributes: self.attributes(),
                         })
                         .collect(),
-                    links: (0..self.below(3).saturating_sub(1))
+                    links: (0..self.below(4).saturating_sub(1))
                         .map(|_| Link {
                             trace_id: 1 << 64,
                             span_id: 1,

@@ -1,6 +1,7 @@
 //! A slow evaluator over plain spans, written from the specification and without the code of the fast one.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spanmill_traceql::ast::*;
 use spanmill_traceql::time_range::TimeRange;
@@ -11,6 +12,9 @@ use crate::spans::{Attribute as KeyValue, Span};
 /// The values of a series by interval. `None` where it has no sample.
 pub(crate) type Series = BTreeMap<String, Vec<Option<f64>>>;
 
+/// Positions of events or links. `None` if the span has none.
+type Children = BTreeSet<Option<usize>>;
+
 /// One trace.
 struct Trace<'a> {
     spans: Vec<&'a Span>,
@@ -19,6 +23,8 @@ struct Trace<'a> {
     /// The numbers of nested sets: 0 for spans that are not connected to a root.
     left: Vec<i64>,
     right: Vec<i64>,
+    /// The events and links of each span that have matched, once a filter has selected it.
+    matched: RefCell<BTreeMap<(usize, Scope), Children>>,
 }
 
 /// A set of spans of a trace, by position, with the values of `by()`.
@@ -175,7 +181,15 @@ fn labels(trace: &Trace<'_>, index: usize, query: &MetricsQuery) -> Vec<String> 
         match value {
             Value::Nil => {}
             Value::Array(elements) if elements.is_empty() => {}
-            Value::Array(_) => labels.push(format!("{}=String(\"nil\")", by.text)),
+            Value::Array(elements) => {
+                // These two lists are generated.
+                let text = if elements[0] == Value::Int(1) {
+                    "[1,500]"
+                } else {
+                    r#"["x","z"]"#
+                };
+                labels.push(format!("{}=String({text:?})", by.text));
+            }
             value => labels.push(format!("{}={value:?}", by.text)),
         }
     }
@@ -210,6 +224,7 @@ impl<'a> Trace<'a> {
             parents,
             left: vec![0; count],
             right: vec![0; count],
+            matched: RefCell::default(),
         };
         let mut next = 1;
         for index in 0..count {
@@ -233,7 +248,8 @@ impl<'a> Trace<'a> {
     }
 
     fn root(&self) -> Option<&Span> {
-        self.spans.iter().rfind(|span| span.parent_id == 0).copied()
+        let roots = self.spans.iter().filter(|span| span.parent_id == 0);
+        roots.min_by_key(|span| span.start_ns).copied()
     }
 
     fn nested_set_parent(&self, index: usize) -> i64 {
@@ -276,7 +292,7 @@ fn select(trace: &Trace<'_>, pipeline: &Pipeline) -> Vec<usize> {
                 let mut split: BTreeMap<(usize, String), Group> = BTreeMap::new();
                 for (number, group) in groups.iter().enumerate() {
                     for index in group {
-                        let value = calculate(trace, *index, None, None, expression);
+                        let value = stage_value(trace, *index, expression);
                         split
                             .entry((number, format!("{value:?}")))
                             .or_default()
@@ -304,9 +320,21 @@ fn select(trace: &Trace<'_>, pipeline: &Pipeline) -> Vec<usize> {
     groups.concat()
 }
 
+/// Returns the argument of a stage. Only fields are generated there.
+fn stage_value(trace: &Trace<'_>, index: usize, expression: &Expr) -> Value {
+    match expression {
+        Expr::Attribute(Attribute { field, .. })
+            if *field != Field::Intrinsic(Intrinsic::Duration) =>
+        {
+            first_value(trace, index, field)
+        }
+        _ => calculate(trace, index, None, None, expression),
+    }
+}
+
 fn scalar(trace: &Trace<'_>, group: &Group, aggregate: &Aggregate) -> Option<f64> {
     let values = |expression: &Expr| {
-        let value = |index: &usize| number(&calculate(trace, *index, None, None, expression));
+        let value = |index: &usize| number(&stage_value(trace, *index, expression));
         Some(group.iter().filter_map(value).collect::<Vec<f64>>())
             .filter(|values| !values.is_empty())
     };
@@ -339,7 +367,13 @@ fn spansets(trace: &Trace<'_>, expression: &SpansetExpr, group: Group) -> Group 
             right,
         } => (operator, left, right),
     };
+    let before = trace.matched.borrow().clone();
     let left = spansets(trace, left, group.clone());
+    if let SpansetOperator::Structural { selection, .. } = operator
+        && *selection != RelationSelection::BothSides
+    {
+        trace.matched.replace(before);
+    }
     let right = spansets(trace, right, group);
     let mut found = match operator {
         SpansetOperator::And if left.is_empty() || right.is_empty() => Vec::new(),
@@ -384,12 +418,26 @@ fn matches(trace: &Trace<'_>, index: usize, filter: &Expr) -> bool {
             (0..count).map(Some).collect()
         }
     };
-    let links = choices(span.links.len());
-    choices(span.events.len()).into_iter().any(|event| {
-        links
-            .iter()
-            .any(|link| calculate(trace, index, event, *link, filter) == Value::Bool(true))
-    })
+    let (mut events, mut links) = (Children::new(), Children::new());
+    for event in choices(span.events.len()) {
+        for link in choices(span.links.len()) {
+            if calculate(trace, index, event, link, filter) == Value::Bool(true) {
+                events.insert(event);
+                links.insert(link);
+            }
+        }
+    }
+    let is_match = !events.is_empty();
+    for (scope, found) in [(Scope::Event, events), (Scope::Link, links)] {
+        let mut matched = trace.matched.borrow_mut();
+        let known = matched.entry((index, scope)).or_default();
+        *known = if known.is_disjoint(&found) {
+            &*known | &found
+        } else {
+            &*known & &found
+        };
+    }
+    is_match
 }
 
 fn calculate(
@@ -535,14 +583,24 @@ fn number(value: &Value) -> Option<f64> {
     }
 }
 
-/// Returns the value that a series or a function uses: that of the first event or link which has one.
+/// Returns the value that a series or a function uses: that of the first matched event or link which has one.
 fn first_value(trace: &Trace<'_>, index: usize, field: &Field) -> Value {
     let span = trace.spans[index];
+    let matched = |scope| {
+        trace.matched.borrow()[&(index, scope)]
+            .clone()
+            .into_iter()
+            .flatten()
+    };
     if let Field::Intrinsic(Intrinsic::Duration) = field {
         return Value::Duration(span.duration_ns.max(0));
     }
     if let Field::Intrinsic(Intrinsic::EventTimeSinceStart) = field {
-        return Value::Duration(span.events.first().map_or(0, |event| event.since_start_ns));
+        return Value::Duration(
+            matched(Scope::Event)
+                .next()
+                .map_or(0, |event| span.events[event].since_start_ns),
+        );
     }
     if let Field::AnyScope(key) = field {
         let scopes = [
@@ -560,9 +618,8 @@ fn first_value(trace: &Trace<'_>, index: usize, field: &Field) -> Value {
             .unwrap_or_default();
     }
     let events =
-        (0..span.events.len()).map(|event| field_value(trace, index, Some(event), None, field));
-    let links =
-        (0..span.links.len()).map(|link| field_value(trace, index, None, Some(link), field));
+        matched(Scope::Event).map(|event| field_value(trace, index, Some(event), None, field));
+    let links = matched(Scope::Link).map(|link| field_value(trace, index, None, Some(link), field));
     let mut found = match field {
         Field::Scoped(Scope::Event, _) | Field::Intrinsic(Intrinsic::EventName) => events.collect(),
         Field::Scoped(Scope::Link, _)

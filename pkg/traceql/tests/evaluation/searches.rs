@@ -202,3 +202,27 @@ fn select_shows_lists() {
     let list = Value::Array([Value::Int(1), Value::Int(2)].into());
     assert_eq!(attributes_found_by("{} | select(span.list)"), [[list]]);
 }
+
+#[test]
+fn the_earliest_of_several_roots_is_the_root() {
+    let spans = [
+        span(1, 1, 0, "second", 2, 1),
+        span(1, 2, 0, "first", 1, 1),
+        span(1, 3, 0, "third", 3, 1),
+    ];
+    let limits = SearchLimits {
+        traces: 1,
+        spans: 1,
+    };
+    let plan =
+        SearchPlan::new(&parse("{}").unwrap(), instant(), limits, Options::default()).unwrap();
+    for spans_per_node in [1, 3] {
+        let mut merged = plan.start();
+        for spans in spans.chunks(spans_per_node) {
+            let mut part = plan.start();
+            part.add(&plan, &columns(spans)).unwrap();
+            merged.merge(part).unwrap();
+        }
+        assert_eq!(&*merged.finish(&plan).traces[0].root_name, "first");
+    }
+}

@@ -18,8 +18,11 @@ use crate::traceql_api::to_json;
 const MAX_TAG_VALUES: usize = 10_000;
 
 /// Asks for the names of attributes.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct TagNamesQuestion {
+    /// Selects spans. Empty for all. Nodes of earlier versions neither send nor read it.
+    #[serde(default)]
+    pub(crate) query: String,
     pub(crate) times: Times,
 }
 
@@ -54,23 +57,23 @@ pub(crate) struct TagValuesPlan {
 }
 
 impl Question for TagNamesQuestion {
-    type Plan = ();
+    type Plan = Option<Expr>;
     type Part = TagNames;
 
-    fn plan(&self, _: &Arc<AtomicBool>) -> Result<(), QueryError> {
-        Ok(())
+    fn plan(&self, _: &Arc<AtomicBool>) -> Result<Self::Plan, QueryError> {
+        Ok(editor_filter(&self.query))
     }
 
     fn bounds(&self) -> (u64, u64) {
         self.times.bounds()
     }
 
-    fn empty((): &()) -> TagNames {
+    fn empty(_: &Self::Plan) -> TagNames {
         TagNames::new()
     }
 
-    fn read((): &(), runner: &QueryRunner, scope: &QueryScope) -> Read<TagNames> {
-        let outcome = runner.attribute_names(scope)?;
+    fn read(filter: &Self::Plan, runner: &QueryRunner, scope: &QueryScope) -> Read<TagNames> {
+        let outcome = runner.matching_attribute_names(filter.as_ref(), scope)?;
         let mut part = TagNames::new();
         for (scope, name) in outcome.part {
             let names = part.entry(scope.name().to_owned()).or_default();
@@ -108,12 +111,9 @@ impl Question for TagValuesQuestion {
 
     fn plan(&self, _: &Arc<AtomicBool>) -> Result<TagValuesPlan, QueryError> {
         let field = Attribute::parse(&self.attribute)?.field;
-        // An editor also sends unfinished queries. Then too many values help more than an error.
-        let query = traceql::parse(&self.query).ok();
-        let query = query.or_else(|| finished_conditions(&self.query));
         Ok(TagValuesPlan {
             field,
-            filter: query.and_then(single_filter),
+            filter: editor_filter(&self.query),
         })
     }
 
@@ -150,6 +150,12 @@ impl Question for TagValuesQuestion {
     fn into_any(self) -> AnyQuestion {
         AnyQuestion::TagValues(self)
     }
+}
+
+/// Returns the filter of the query in an editor. It can be unfinished: then too many tags help more than an error.
+fn editor_filter(text: &str) -> Option<Expr> {
+    let query = traceql::parse(text).ok();
+    single_filter(query.or_else(|| finished_conditions(text))?)
 }
 
 /// Returns the valid conditions of an unfinished `{ a && b && ... }`; `None` for any other form, in which

@@ -32,7 +32,15 @@ pub(super) fn of_series(expression: &MetricsExpr, labels: &[Label]) -> Option<St
     let query = metrics_query(expression)?;
     let conditions = query.by.iter().filter_map(|attribute| {
         let label = labels.iter().find(|label| *label.key == *attribute.text)?;
-        Some(equals(attribute.clone(), &label.value))
+        let is_equal = equals(attribute.clone(), &label.value);
+        Some(match has_elements(attribute, &label.value) {
+            Some(is_list) => Expr::Binary {
+                operator: BinaryOperator::Or,
+                left: Box::new(is_equal),
+                right: Box::new(is_list),
+            },
+            None => is_equal,
+        })
     });
     Some(narrowed(&query.spans, conditions).to_string())
 }
@@ -69,6 +77,22 @@ fn equals(attribute: Attribute, value: &Value) -> Expr {
         operator: BinaryOperator::Equal,
         left: Box::new(Expr::Attribute(attribute)),
         right: Box::new(Expr::Literal(value)),
+    }
+}
+
+/// Returns a condition for the elements of a label such as `["a","b"]`, which can stand for a list.
+fn has_elements(attribute: &Attribute, label: &Value) -> Option<Expr> {
+    let (Field::AnyScope(_) | Field::Scoped(..), Value::String(text)) = (&attribute.field, label)
+    else {
+        return None;
+    };
+    let elements: Vec<serde_json::Value> = serde_json::from_str(text).ok()?;
+    let condition = |element: &serde_json::Value| format!("{attribute} = {element}");
+    let conditions: Vec<String> = elements.iter().map(condition).collect();
+    let query = traceql::parse(&format!("{{ ({}) }}", conditions.join(" && "))).ok()?;
+    match &spans_of(&query.body)?.spansets {
+        SpansetExpr::Filter(filter) => Some(filter.clone()),
+        _ => None,
     }
 }
 
@@ -163,6 +187,11 @@ mod tests {
                 "{ } | rate() by (span.region)",
                 vec![("span.region", text("nil"))],
                 "{ span.region = nil }",
+            ),
+            (
+                "{ } | rate() by (.a)",
+                vec![(".a", text("[1,2]"))],
+                r#"{ .a = "[1,2]" || (.a = 1 && .a = 2) }"#,
             ),
             ("{ } | rate()", Vec::new(), "{ }"),
         ];

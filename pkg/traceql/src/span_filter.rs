@@ -1,0 +1,58 @@
+//! A single filter `{ ... }`, for callers that read the matching spans themselves.
+
+use crate::ast::{Expr, SpansetExpr};
+use crate::batch::Batch;
+use crate::bitmap::Bitmap;
+use crate::columns::{Projection, SpanColumns};
+use crate::filter::Filter;
+use crate::limits::{EvaluationError, Options};
+use crate::needed_values::NeededValues;
+use crate::program::Program;
+use crate::projection::project_program;
+use crate::time_range::TimeRange;
+
+/// A filter that is ready to be evaluated. Threads share it.
+#[derive(Clone, Debug)]
+pub struct SpanFilter {
+    program: Program,
+    needed_values: NeededValues,
+    range: TimeRange,
+    options: Options,
+}
+
+impl SpanFilter {
+    /// Prepares a filter for the spans that start in a time range.
+    pub fn new(
+        condition: &Expr,
+        range: TimeRange,
+        options: Options,
+    ) -> Result<Self, EvaluationError> {
+        Ok(Self {
+            program: Program::compile(condition)?,
+            needed_values: NeededValues::of_spansets(&SpansetExpr::Filter(condition.clone())),
+            range,
+            options,
+        })
+    }
+
+    /// Returns the fields that the filter reads.
+    pub fn projection(&self) -> Projection {
+        let mut projection = Projection::default();
+        project_program(&self.program, &mut projection);
+        projection
+    }
+
+    /// Returns the values that spans must have to match.
+    pub fn needed_values(&self) -> &NeededValues {
+        &self.needed_values
+    }
+
+    /// Returns the rows of the matching spans.
+    pub fn rows(&self, spans: &SpanColumns) -> Result<Vec<usize>, EvaluationError> {
+        let batch = Batch::new(spans, &self.options);
+        let mut rows = Bitmap::from_values(&spans.starts_ns, |start| self.range.contains(start));
+        Filter::new(&batch, &self.program).retain(&mut rows);
+        self.options.check_canceled()?;
+        Ok(rows.rows().collect())
+    }
+}
