@@ -205,9 +205,11 @@ impl Case {
     #[must_use]
     pub fn judgment(&self) -> Judgment {
         let has_right = self.content.get("right").is_some() || self.has_doubled_counts();
-        // Later versions of TraceQL accept comparisons and calculations with results.
-        let is_later_syntax =
-            matches!(self.id.as_str(), "second-018" | "second-020" | "second-021");
+        // Later versions of TraceQL accept more calculations, and more ways to combine stages.
+        let is_later_syntax = matches!(
+            self.id.as_str(),
+            "pipe-004" | "pipe-020" | "second-010" | "second-018" | "second-020" | "second-021"
+        );
         if is_later_syntax || self.mistake().is_some() && !has_right {
             return Judgment::Status;
         }

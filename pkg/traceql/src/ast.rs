@@ -34,6 +34,8 @@ pub struct Pipeline {
 pub enum SpansetExpr {
     /// The spans for which the expression is true: `{ ... }`.
     Filter(Expr),
+    /// The spans that remain after stages in parentheses: `({ ... } | count() > 2)`. Its groups end there.
+    Pipeline(Box<Pipeline>),
     /// The spans of two sets, combined by an operator.
     Combined {
         /// The operator.

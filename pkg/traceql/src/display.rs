@@ -52,6 +52,7 @@ impl Display for SpansetExpr {
         match self {
             Self::Filter(Expr::Literal(Value::Bool(true))) => f.write_str("{ }"),
             Self::Filter(condition) => write!(f, "{{ {condition} }}"),
+            Self::Pipeline(pipeline) => write!(f, "({pipeline})"),
             Self::Combined {
                 operator,
                 left,
@@ -67,7 +68,7 @@ impl Display for SpansetExpr {
 
 fn write_spanset_operand(f: &mut Formatter<'_>, operand: &SpansetExpr) -> Result {
     match operand {
-        SpansetExpr::Filter(_) => operand.fmt(f),
+        SpansetExpr::Filter(_) | SpansetExpr::Pipeline(_) => operand.fmt(f),
         SpansetExpr::Combined { .. } => write!(f, "({operand})"),
     }
 }
@@ -196,7 +197,7 @@ impl Display for MetricsExpr {
                 is_bottom,
             } => {
                 match **series {
-                    Self::Query(_) => series.fmt(f)?,
+                    Self::Query(_) | Self::Top { .. } => series.fmt(f)?,
                     _ => write_series(f, series)?,
                 }
                 write!(

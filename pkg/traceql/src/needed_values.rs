@@ -62,7 +62,7 @@ impl NeededValues {
                     alternatives: vec![values],
                 }
             }
-
+            SpansetExpr::Pipeline(pipeline) => Self::of_spansets(&pipeline.spansets),
             SpansetExpr::Combined {
                 operator,
                 left,
@@ -216,6 +216,8 @@ mod tests {
             ("{ name = `B` } !>> {}", true),
             ("{ name = `A` } >> { name = `B` }", false),
             ("{ name = `B` } | rate()", false),
+            ("({ name = `B` } | count() > 1) && {}", false),
+            ("({ name = `B` } | count() > 1) || {}", true),
             ("({ name = `B` } | rate()) / ({} | rate())", true),
         ] {
             assert_eq!(is_loaded(query), expected, "{query}");

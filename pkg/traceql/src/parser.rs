@@ -4,14 +4,14 @@ mod expression;
 mod metrics;
 mod spans;
 
-use crate::ast::{Attribute, Body, Field, Hint, Intrinsic, MetricsExpr, Pipeline, Query};
+use crate::ast::{Attribute, Body, Field, Hint, Intrinsic, MetricsExpr, Query};
 use crate::error::{Mistake, ParseError, quote};
 use crate::fields;
 use crate::lexer::{Lexeme, Lexer, Token};
 use crate::value::Value;
 
-use spans::Part;
 pub(crate) use spans::STRUCTURAL_OPERATORS;
+use spans::{Part, into_pipeline};
 
 /// The maximum length of a query in bytes.
 pub const MAX_QUERY_BYTES: usize = 128 << 10;
@@ -84,11 +84,7 @@ impl<'a> Parser<'a> {
         };
         self.expect_end("an operator, `|`, `with(...)` or the end of the query")?;
         let body = match part {
-            Part::Spansets(spansets) => Body::Spans(Pipeline {
-                spansets,
-                stages: Vec::new(),
-            }),
-            Part::Pipeline(pipeline) => Body::Spans(pipeline),
+            Part::Spansets(spansets) => Body::Spans(into_pipeline(spansets)),
             Part::Metrics(MetricsExpr::Number(_)) => {
                 let message = "found only a number, expected a query such as `{ } | rate()`";
                 return Err(Mistake::new(0, message));

@@ -51,6 +51,7 @@ pub(crate) struct Groups {
 #[derive(Clone, Debug)]
 enum Spansets {
     Filter(Program),
+    Pipeline(Box<Selector>),
     Combined {
         operator: SpansetOperator,
         left: Box<Spansets>,
@@ -83,11 +84,14 @@ struct Scalar {
 impl Selector {
     pub(crate) fn compile(pipeline: &Pipeline) -> Result<Self, EvaluationError> {
         let mut selected = Vec::new();
+        let spansets = Spansets::compile(&pipeline.spansets, &mut selected)?;
         let mut group_names = Vec::new();
         let mut stages = Vec::new();
         for stage in &pipeline.stages {
             stages.push(match stage {
-                Stage::Spansets(spansets) => CompiledStage::Spansets(Spansets::compile(spansets)?),
+                Stage::Spansets(spansets) => {
+                    CompiledStage::Spansets(Spansets::compile(spansets, &mut selected)?)
+                }
                 Stage::GroupBy(expression) => {
                     group_names.push(format!("by({expression})"));
                     CompiledStage::GroupBy(Program::compile(expression)?)
@@ -122,7 +126,7 @@ impl Selector {
             });
         }
         Ok(Self {
-            spansets: Spansets::compile(&pipeline.spansets)?,
+            spansets,
             stages,
             selected,
             group_names,
@@ -162,9 +166,21 @@ impl Selector {
         } else {
             Bitmap::new(batch.spans.len(), true)
         };
-        let mut matched = MatchedChildren::default();
+        let mut selection = self.select_among(batch, all, None, MatchedChildren::default());
+        selection.rows.intersect(in_range);
+        selection
+    }
+
+    /// Selects among spans, separately for each group of the pipeline around this one.
+    fn select_among(
+        &self,
+        batch: &Batch<'_>,
+        rows: Bitmap,
+        outer: Option<&Groups>,
+        mut matched: MatchedChildren,
+    ) -> Selection {
         let mut selection = Selection {
-            rows: self.spansets.evaluate(batch, all, None, &mut matched),
+            rows: self.spansets.evaluate(batch, rows, outer, &mut matched),
             groups: None,
             matched,
         };
@@ -172,9 +188,8 @@ impl Selector {
             if selection.rows.is_empty() {
                 break;
             }
-            selection.apply(batch, stage);
+            selection.apply(batch, stage, outer);
         }
-        selection.rows.intersect(in_range);
         selection
     }
 
@@ -200,13 +215,18 @@ impl Selector {
 }
 
 impl Selection {
-    fn apply(&mut self, batch: &Batch<'_>, stage: &CompiledStage) {
+    fn apply(&mut self, batch: &Batch<'_>, stage: &CompiledStage, outer: Option<&Groups>) {
         match stage {
             CompiledStage::Spansets(spansets) => {
                 let rows = std::mem::replace(&mut self.rows, Bitmap::new(0, false));
-                self.rows = spansets.evaluate(batch, rows, self.groups.as_ref(), &mut self.matched);
+                self.rows = spansets.evaluate(
+                    batch,
+                    rows,
+                    self.groups.as_ref().or(outer),
+                    &mut self.matched,
+                );
             }
-            CompiledStage::GroupBy(program) => self.group(batch, program),
+            CompiledStage::GroupBy(program) => self.group(batch, program, outer),
             CompiledStage::Coalesce => self.groups = None,
             CompiledStage::ScalarFilter {
                 aggregate,
@@ -217,7 +237,7 @@ impl Selection {
                 let filter = operand
                     .as_ref()
                     .map(|operand| Filter::of_spans(batch, operand, &self.matched));
-                let (of_rows, count) = match &self.groups {
+                let (of_rows, count) = match self.groups.as_ref().or(outer) {
                     Some(groups) => (groups.of_rows.as_slice(), groups.values.len()),
                     None => (batch.trace_of_rows(), batch.spans.traces.ids.len()),
                 };
@@ -244,12 +264,10 @@ impl Selection {
         }
     }
 
-    fn group(&mut self, batch: &Batch<'_>, program: &Program) {
+    fn group(&mut self, batch: &Batch<'_>, program: &Program, outer: Option<&Groups>) {
         let filter = Filter::of_spans(batch, program, &self.matched);
-        let previous = self.groups.take();
-        let of_rows = previous
-            .as_ref()
-            .map_or(batch.trace_of_rows(), |groups| &groups.of_rows);
+        let previous = self.groups.as_ref().or(outer);
+        let of_rows = previous.map_or(batch.trace_of_rows(), |groups| &groups.of_rows);
         let mut known = HashMap::new();
         let mut groups = Groups {
             of_rows: vec![0; batch.spans.len()],
@@ -259,9 +277,7 @@ impl Selection {
             let parent = of_rows.get(row).copied().unwrap_or(0);
             let key = (parent, GroupKey::new(vec![filter.value(row)]));
             let group = *known.entry(key).or_insert_with_key(|(parent, key)| {
-                let earlier = previous
-                    .as_ref()
-                    .and_then(|it| it.values.get(*parent as usize));
+                let earlier = previous.and_then(|it| it.values.get(*parent as usize));
                 let values = earlier.into_iter().flatten().chain(key.values());
                 groups.values.push(values.cloned().collect());
                 groups.values.len() as u32 - 1
@@ -275,17 +291,26 @@ impl Selection {
 }
 
 impl Spansets {
-    fn compile(expression: &SpansetExpr) -> Result<Self, EvaluationError> {
+    /// Compiles spansets, and adds the fields of each `select()` in them to `selected`.
+    fn compile(
+        expression: &SpansetExpr,
+        selected: &mut Vec<Attribute>,
+    ) -> Result<Self, EvaluationError> {
         Ok(match expression {
             SpansetExpr::Filter(expression) => Spansets::Filter(Program::compile(expression)?),
+            SpansetExpr::Pipeline(pipeline) => {
+                let mut selector = Selector::compile(pipeline)?;
+                selected.append(&mut selector.selected);
+                Spansets::Pipeline(Box::new(selector))
+            }
             SpansetExpr::Combined {
                 operator,
                 left,
                 right,
             } => Spansets::Combined {
                 operator: *operator,
-                left: Box::new(Spansets::compile(left)?),
-                right: Box::new(Spansets::compile(right)?),
+                left: Box::new(Spansets::compile(left, selected)?),
+                right: Box::new(Spansets::compile(right, selected)?),
             },
         })
     }
@@ -293,6 +318,7 @@ impl Spansets {
     fn visit_programs(&self, visit: &mut impl FnMut(&Program)) {
         match self {
             Spansets::Filter(program) => visit(program),
+            Spansets::Pipeline(selector) => selector.visit_programs(visit),
             Spansets::Combined { left, right, .. } => {
                 left.visit_programs(visit);
                 right.visit_programs(visit);
@@ -303,6 +329,7 @@ impl Spansets {
     fn has_relations(&self) -> bool {
         match self {
             Spansets::Filter(_) => false,
+            Spansets::Pipeline(selector) => selector.has_relations(),
             Spansets::Combined {
                 operator,
                 left,
@@ -329,6 +356,11 @@ impl Spansets {
                     Filter::new(batch, program).retain_with_children(&mut rows, matched);
                 }
                 rows
+            }
+            Spansets::Pipeline(selector) => {
+                let selection = selector.select_among(batch, rows, groups, std::mem::take(matched));
+                *matched = selection.matched;
+                selection.rows
             }
             Spansets::Combined {
                 operator,

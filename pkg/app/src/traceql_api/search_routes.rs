@@ -198,9 +198,7 @@ fn search_query(parameters: &Parameters) -> Result<String, QueryError> {
     }
     let mut conditions = Vec::new();
     for (key, value) in tags(parameters.get("tags").unwrap_or_default())? {
-        let quoted = Value::String(value).to_string();
-        let key = Value::String(key);
-        conditions.push(format!(".{key} = {quoted}"));
+        conditions.push(traceql::tag_condition(&key, &value));
     }
     for (name, operator) in [("minDuration", ">="), ("maxDuration", "<=")] {
         if let Some(text) = parameters.get(name) {
@@ -270,7 +268,7 @@ mod tests {
             ("/?q={name=\"a\"}", "{name=\"a\"}"),
             (
                 "/?tags=http.method%3DGET%20name%3D%22a%20b%22&minDuration=100ms",
-                r#"{ ."http.method" = "GET" && ."name" = "a b" && duration >= 100000000ns }"#,
+                r#"{ (."http.method" = "GET") && (."name" = "a b" || name = "a b") && duration >= 100000000ns }"#,
             ),
         ] {
             let url = url

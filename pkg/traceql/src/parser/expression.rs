@@ -4,6 +4,7 @@ use super::{MAX_DEPTH, MAX_PATTERNS, Parsed, Parser, negate};
 use crate::ast::{BinaryOperator, Expr, UnaryOperator};
 use crate::error::Mistake;
 use crate::lexer::Token;
+use crate::program::{Node, Program};
 use crate::validate::{Operand, ValueType, check_binary, check_unary};
 use crate::value::Value;
 
@@ -78,6 +79,18 @@ impl<'a> Parser<'a> {
     /// Parses an expression.
     pub(super) fn expression(&mut self) -> Parsed<Operand<'a>> {
         self.operators(LOGICAL)
+    }
+
+    /// Parses a number or a duration, or a calculation with them such as `2 * 50ms`.
+    pub(super) fn calculated_number(&mut self) -> Parsed<Value> {
+        let operand = self.operators(SUM)?;
+        match Program::compile(&operand.expr).map(|program| program.root) {
+            Ok(Node::Literal(value)) if value.as_number().is_some_and(f64::is_finite) => Ok(value),
+            _ => Err(Mistake::new(
+                operand.offset,
+                "expected a number or a duration",
+            )),
+        }
     }
 
     /// Returns the next operator of an expression.

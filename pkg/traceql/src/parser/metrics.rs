@@ -149,14 +149,7 @@ impl Parser<'_> {
     /// Parses calculations, comparisons, `| topk(n)` and `| bottomk(n)` after a result.
     pub(super) fn second_stages(&mut self, series: MetricsExpr) -> Parsed<MetricsExpr> {
         let mut series = self.calculation(series, 0)?;
-        let mut is_top = false;
         while self.is_next("|") {
-            if is_top {
-                return Err(self.expected(
-                    "an operator or the end of the query; put the query in parentheses to choose \
-                     from it again",
-                ));
-            }
             self.check_series(&series)?;
             self.count_combined()?;
             self.advance()?;
@@ -174,7 +167,6 @@ impl Parser<'_> {
                 count,
                 is_bottom,
             };
-            is_top = self.is_next("|");
             series = self.calculation(top, 0)?;
         }
         Ok(series)

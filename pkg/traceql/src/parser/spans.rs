@@ -31,10 +31,8 @@ pub(crate) const STRUCTURAL_OPERATORS: [(&str, Relation, RelationSelection); 15]
 
 /// The whole query without hints, or what is between parentheses.
 pub(super) enum Part {
-    /// Spansets without stages, which operators can combine.
+    /// Spans, which operators can combine.
     Spansets(SpansetExpr),
-    /// Spansets with stages.
-    Pipeline(Pipeline),
     /// Values over time.
     Metrics(MetricsExpr),
 }
@@ -56,12 +54,8 @@ impl<'a> Parser<'a> {
                 self.stages(Pipeline { spansets, stages })?
             }
             _ => match self.spansets()? {
-                Part::Spansets(spansets) => self.stages(Pipeline {
-                    spansets,
-                    stages: Vec::new(),
-                })?,
+                Part::Spansets(spansets) => self.stages(into_pipeline(spansets))?,
                 Part::Metrics(series) => Part::Metrics(self.second_stages(series)?),
-                pipeline @ Part::Pipeline(_) => pipeline,
             },
         };
         self.leave();
@@ -81,7 +75,7 @@ impl<'a> Parser<'a> {
         if pipeline.stages.is_empty() {
             return Ok(Part::Spansets(pipeline.spansets));
         }
-        Ok(Part::Pipeline(pipeline))
+        Ok(Part::Spansets(SpansetExpr::Pipeline(Box::new(pipeline))))
     }
 
     /// Parses spansets that `&&` and `||` combine, from the left.
@@ -147,13 +141,13 @@ impl<'a> Parser<'a> {
         Ok(part)
     }
 
-    /// Parses a side of an operator between spansets, and rejects stages and metrics functions there.
+    /// Parses a side of an operator between spansets, and rejects metrics functions there.
     fn only_spansets(&mut self, parse: fn(&mut Self) -> Parsed<Part>) -> Parsed<SpansetExpr> {
         let offset = self.next.range.start;
         match parse(self)? {
             Part::Spansets(spansets) => Ok(spansets),
-            Part::Pipeline(_) | Part::Metrics(_) => {
-                let message = "found a query with stages, expected only spans in braces here";
+            Part::Metrics(_) => {
+                let message = "found a metrics query, expected spans here";
                 Err(Mistake::new(offset, message))
             }
         }
@@ -219,17 +213,21 @@ impl<'a> Parser<'a> {
             return Err(self.expected("a comparison, as in `count() > 1`"));
         };
         self.advance()?;
-        let offset = self.next.range.start;
-        match self.constant()? {
-            Some(value @ (Value::Int(_) | Value::Float(_) | Value::Duration(_))) => {
-                Ok(Stage::ScalarFilter {
-                    aggregate,
-                    operator,
-                    value,
-                })
-            }
-            Some(_) => Err(Mistake::new(offset, "expected a number or a duration")),
-            None => Err(self.expected("a number or a duration")),
-        }
+        Ok(Stage::ScalarFilter {
+            aggregate,
+            operator,
+            value: self.calculated_number()?,
+        })
+    }
+}
+
+/// Returns spansets as the start of a pipeline. Parentheses around its first stages have no effect.
+pub(super) fn into_pipeline(spansets: SpansetExpr) -> Pipeline {
+    match spansets {
+        SpansetExpr::Pipeline(pipeline) => *pipeline,
+        spansets => Pipeline {
+            spansets,
+            stages: Vec::new(),
+        },
     }
 }

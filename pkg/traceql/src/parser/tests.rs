@@ -160,16 +160,16 @@ fn mistakes_are_described_with_their_position() {
             "16: expected a number or a duration",
         ),
         (
-            "{} | count() > 1 + 5 | rate()",
-            "18: found `+`, expected an operator, `|`, `with(...)` or the end of the query",
+            "{} | count() > 1 / 0",
+            "16: expected a number or a duration",
         ),
         (
-            "({} | count() > 6) && ({} | count() > 2) | rate()",
-            "20: found `&&`, expected an operator, `|`, `with(...)` or the end of the query",
+            "{} | count() > 1 + .a",
+            "16: expected a number or a duration",
         ),
         (
-            "{} && ({} | count() > 2) | rate()",
-            "7: found a query with stages, expected only spans in braces here",
+            "{} && ({} | rate())",
+            "7: found a metrics query, expected spans here",
         ),
         (
             "{} | quantile_over_time(duration)",
@@ -198,10 +198,6 @@ fn mistakes_are_described_with_their_position() {
         (
             "{} | rate() | topk(0)",
             "20: found `0`, expected a number of series above 0",
-        ),
-        (
-            "{} | rate() | topk(2) | topk(1)",
-            "23: found `|`, expected an operator or the end of the query; put the query in parentheses to choose from it again",
         ),
         (
             "{} | rate() / {} | rate()",
@@ -254,6 +250,18 @@ fn operators_group_by_precedence_and_from_the_left() {
         ("{ .a = 2 ^ .b ^ 0 }", "{ .a = 2 ^ (.b ^ 0) }"),
         ("{ .a = -.b ^ 2 * 3 }", "{ .a = (-(.b ^ 2)) * 3 }"),
         ("{ !.a = .b }", "{ (!.a) = .b }"),
+        (
+            "{} | avg(duration) > 2 * 50ms",
+            "{} | avg(duration) > 100ms",
+        ),
+        (
+            "({} | by(name)) | count() > 1",
+            "{} | by(name) | count() > 1",
+        ),
+        (
+            "{} | rate() by (name) | topk(10) | bottomk(3)",
+            "({} | rate() by (name) | topk(10)) | bottomk(3)",
+        ),
         ("{ .a } || { .b } && { .c }", "({ .a } || { .b }) && { .c }"),
         (
             "{ .a } && { .b } >> { .c } > { .d }",

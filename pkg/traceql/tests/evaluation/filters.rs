@@ -1,5 +1,5 @@
-use spanmill_traceql::Options;
 use spanmill_traceql::value::Value;
+use spanmill_traceql::{Options, tag_condition};
 
 use crate::shop::{evaluate, instant, lines, span};
 use crate::spans::{Span, text};
@@ -143,6 +143,23 @@ fn structural_operators_select_by_the_position_in_the_trace() {
             &["B", "C", "D", "X", "Y"],
         ),
         ("{ } | count() = 1", &["E"]),
+        (
+            "({ kind = server } | count() > 0) && ({ name =~ `B|C` } | count() > 1)",
+            &["A", "B", "C"],
+        ),
+        ("({ kind = server } | count() > 1) && { }", &[]),
+        (
+            "({ } | count() = 1) || ({ name = `D` } | count() = 1)",
+            &["D", "E"],
+        ),
+        (
+            "({ name =~ `B|C` } | count() = 1 + 1) > ({ } | count() > 2)",
+            &["D"],
+        ),
+        (
+            "{ } | by(kind) | ({ } | by(name) | coalesce() | count() = 1)",
+            &["A", "E"],
+        ),
         ("{ } | by(kind) | count() = 1", &["A", "E"]),
         (
             "{ name != \"A\" } | { kind = client } | max(duration) > 5ms",
@@ -151,5 +168,34 @@ fn structural_operators_select_by_the_position_in_the_trace() {
     ];
     for (query, expected) in cases {
         assert_eq!(names(query, &spans), *expected, "{query}");
+    }
+}
+
+#[test]
+fn tags_find_intrinsics_and_values_of_any_type() {
+    let spans = [
+        span(1, 1, 0, "int", 1, 10)
+            .with("v", Value::Int(500))
+            .failed(),
+        span(1, 2, 1, "text", 1, 10)
+            .with("v", text("500"))
+            .with("status", text("paid")),
+        span(1, 3, 1, "float", 1, 10).with("v", Value::Float(-0.5)),
+        span(1, 4, 1, "flag", 1, 10).with("a \"b\"", Value::Bool(true)),
+    ];
+    let cases: &[(&str, &str, &[&str])] = &[
+        ("name", "float", &["float"]),
+        ("status", "error", &["int"]),
+        ("status", "paid", &["text"]),
+        ("kind", "server", &["int"]),
+        ("v", "500", &["int", "text"]),
+        ("v", "-0.5", &["float"]),
+        ("a \"b\"", "true", &["flag"]),
+        ("v", "NaN", &[]),
+        ("v", "12e34", &[]),
+    ];
+    for (key, value, expected) in cases {
+        let query = format!("{{ {} }}", tag_condition(key, value));
+        assert_eq!(names(&query, &spans), *expected, "{query}");
     }
 }

@@ -251,6 +251,11 @@ impl Random {
             };
             return SpansetExpr::Filter(filter);
         }
+        if self.chance(30) {
+            let spansets = self.spansets(depth - 1);
+            let stages = vec![self.stage(), self.stage()];
+            return SpansetExpr::Pipeline(Box::new(Pipeline { spansets, stages }));
+        }
         let relations = [
             Relation::Child,
             Relation::Descendant,

@@ -33,7 +33,7 @@ type Group = Vec<usize>;
 pub(crate) fn evaluate(query: &MetricsQuery, range: &TimeRange, spans: &[Span]) -> Series {
     let mut counted: Vec<(Trace<'_>, Vec<usize>)> = Vec::new();
     for trace in traces(spans) {
-        let mut found = select(&trace, &query.spans);
+        let mut found = select(&trace, &query.spans, (0..trace.spans.len()).collect());
         found.retain(|index| range.contains(trace.spans[*index].start_ns));
         counted.push((trace, found));
     }
@@ -278,8 +278,7 @@ impl<'a> Trace<'a> {
     }
 }
 
-fn select(trace: &Trace<'_>, pipeline: &Pipeline) -> Vec<usize> {
-    let all = (0..trace.spans.len()).collect();
+fn select(trace: &Trace<'_>, pipeline: &Pipeline, all: Group) -> Vec<usize> {
     let mut groups: Vec<Group> = vec![spansets(trace, &pipeline.spansets, all)];
     for stage in &pipeline.stages {
         groups.retain(|group| !group.is_empty());
@@ -361,6 +360,7 @@ fn spansets(trace: &Trace<'_>, expression: &SpansetExpr, group: Group) -> Group 
                 .filter(|index| matches(trace, *index, filter))
                 .collect();
         }
+        SpansetExpr::Pipeline(pipeline) => return select(trace, pipeline, group),
         SpansetExpr::Combined {
             operator,
             left,

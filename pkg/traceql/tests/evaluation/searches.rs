@@ -226,3 +226,12 @@ fn the_earliest_of_several_roots_is_the_root() {
         assert_eq!(&*merged.finish(&plan).traces[0].root_name, "first");
     }
 }
+
+#[test]
+fn select_in_parentheses_adds_its_fields() {
+    let list = Value::Array([Value::Int(1), Value::Int(2)].into());
+    assert_eq!(
+        attributes_found_by("{} && ({} | select(span.list))"),
+        [[list]]
+    );
+}
