@@ -341,3 +341,58 @@ authentication:
     server.stop().await?;
     Ok(())
 }
+
+#[tokio::test]
+async fn time_before_the_retention_does_not_look_idle() -> anyhow::Result<()> {
+    let (server, minute) = (
+        Spanmill::builder().config(SETTINGS).start().await?,
+        minute(),
+    );
+    post(&server.otlp_http(), &spans(minute), Some("acme"))
+        .await?
+        .accepted()?;
+    let parameters = [("q", "{} | rate()"), ("since", "150m"), ("step", "10m")];
+    let instant = get_json(&server, "/api/metrics/query", &parameters).await?;
+    let per_hour = instant["series"][0]["value"].as_f64().unwrap() * 3_600.0;
+    ensure!((per_hour - 3.0).abs() < 0.05, "{instant}");
+    let range = get_json(&server, "/api/metrics/query_range", &parameters).await?;
+    let first = range["series"][0]["samples"][0]["timestampMs"]
+        .as_str()
+        .unwrap();
+    let first_start = first.parse::<u64>()? / 1_000 - 600;
+    ensure!(
+        (minute - 3_600..minute - 2_400).contains(&first_start),
+        "{range}"
+    );
+    server.stop().await.map(drop)
+}
+
+#[tokio::test]
+async fn name_of_a_tag_can_have_slashes() -> anyhow::Result<()> {
+    let server = Spanmill::builder().config(SETTINGS).start().await?;
+    let mut request = spans(minute());
+    request.resource_spans[0].scope_spans[0].spans[0].attributes =
+        vec![text_attribute("app.io/values", "cart")];
+    post(&server.otlp_http(), &request, Some("acme"))
+        .await?
+        .accepted()?;
+    for (path, want) in [
+        ("/api/search/tag/app.io/values/values", json!(["cart"])),
+        ("/api/search/tag/app.io%2Fvalues/values", json!(["cart"])),
+        (
+            "/api/v2/search/tag/span.app.io/values/values",
+            json!([{"type": "string", "value": "cart"}]),
+        ),
+    ] {
+        assert_eq!(
+            get_json(&server, path, &[]).await?["tagValues"],
+            want,
+            "{path}"
+        );
+    }
+    assert_eq!(
+        get(&server, "acme", "/api/search/tag/name", &[]).await?.0,
+        404
+    );
+    server.stop().await.map(drop)
+}

@@ -45,7 +45,9 @@ async fn check_queries(mut network: Network) -> anyhow::Result<()> {
             "q1" => Target::Querier,
             _ => Target::Generator,
         };
-        nodes.push(Node::start(host, target, &config).await?);
+        let is_lenient = host.name() == "d1";
+        let layer = format!("query_frontend: {{metrics: {{partial_results: {is_lenient}}}}}");
+        nodes.push(Node::start(host, target, &config.clone().with(&layer)?).await?);
     }
     let [g1, g2, g3, distributor, querier] = &mut nodes[..] else {
         unreachable!()
@@ -82,7 +84,16 @@ async fn check_queries(mut network: Network) -> anyhow::Result<()> {
     assert_eq!(values["tagValues"], serde_json::json!(["shop"]));
 
     g2.stop().await?;
-    let response = get(querier, COUNT).await?;
+    let range = COUNT.replace("query?", "query_range?");
+    for path in [COUNT, &range, "/api/metrics/summary?q=%7B%7D&groupBy=name"] {
+        let response = client().get(querier.api(path)).send().await?;
+        assert_eq!(response.status(), 503, "{path}");
+        let text = response.text().await?;
+        assert!(text.contains("g2 is stopped"), "{text}");
+    }
+    assert_eq!(get(distributor, COUNT).await?["status"], "PARTIAL");
+    let partial = format!("{COUNT}&partial=true");
+    let response = get(querier, &partial).await?;
     assert_eq!(response["status"], "PARTIAL", "{response}");
     assert_eq!(
         response["message"],
@@ -101,7 +112,7 @@ async fn check_queries(mut network: Network) -> anyhow::Result<()> {
     .await?;
 
     g2.kill().await?;
-    let response = get(querier, COUNT).await?;
+    let response = get(querier, &partial).await?;
     assert_eq!(response["status"], "PARTIAL", "{response}");
     let message = response["message"].as_str().unwrap();
     assert!(message.contains("g2 did not respond"), "{message}");

@@ -19,7 +19,7 @@ use spanmill_integration::python::Server;
 use spanmill_integration::traces::{Traces, post};
 use spanmill_integration::{ClusterConfig, Network, Node, Spanmill, Target, eventually};
 
-const COUNT: &str = "/api/metrics/query?q=%7B%7D%20%7C%20count_over_time()&since=1h";
+const COUNT: &str = "/api/metrics/query?q=%7B%7D%20%7C%20count_over_time()&since=1h&partial=true";
 const FLUSHED: &str = "spanmill_block_storage_blocks_flushed_total";
 
 fn settings(storage: &Value, local_blocks: &Value) -> String {

@@ -98,6 +98,8 @@ fn path(args: &Args, body: &Body, now: Duration) -> anyhow::Result<String> {
         }
     };
     let query = [
+        // The output says if a result is partial.
+        ("partial", "true"),
         ("q", &*args.query),
         ("start", &start),
         ("end", &end),

@@ -68,11 +68,8 @@ impl TraceqlApi {
             ("/api/search", any(search::search)),
             ("/api/search/tags", any(search::tag_names)),
             ("/api/v2/search/tags", any(search::scoped_tag_names)),
-            ("/api/search/tag/{name}/values", any(search::tag_values)),
-            (
-                "/api/v2/search/tag/{name}/values",
-                any(search::typed_tag_values),
-            ),
+            ("/api/search/tag/{*rest}", any(search::tag_values)),
+            ("/api/v2/search/tag/{*rest}", any(search::typed_tag_values)),
             ("/api/traces/{id}", any(trace::trace)),
             ("/api/v2/traces/{id}", any(trace::trace_with_status)),
             ("/api/echo", get(async || "echo\n")),

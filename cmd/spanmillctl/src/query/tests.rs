@@ -25,19 +25,23 @@ fn query_is_sent_to_the_path_for_its_kind() {
     for (line, want) in [
         (
             &[range] as &[_],
-            format!("/api/metrics/query_range?q=%7B%7D+%7C+rate%28%29&{start}&step=60"),
+            format!(
+                "/api/metrics/query_range?partial=true&q=%7B%7D+%7C+rate%28%29&{start}&step=60"
+            ),
         ),
         (
             &[range, "--step", "1500ms"],
-            format!("/api/metrics/query_range?q=%7B%7D+%7C+rate%28%29&{start}&step=1.5"),
+            format!(
+                "/api/metrics/query_range?partial=true&q=%7B%7D+%7C+rate%28%29&{start}&step=1.5"
+            ),
         ),
         (
             &[range, "--instant"],
-            format!("/api/metrics/query?q=%7B%7D+%7C+rate%28%29&{start}"),
+            format!("/api/metrics/query?partial=true&q=%7B%7D+%7C+rate%28%29&{start}"),
         ),
         (
             &[search, "--limit", "5"],
-            "/api/search?q=%7B%7D&start=1700000000&end=1700003600&limit=5".to_owned(),
+            "/api/search?partial=true&q=%7B%7D&start=1700000000&end=1700003600&limit=5".to_owned(),
         ),
     ] {
         assert_eq!(path_of(line), want);

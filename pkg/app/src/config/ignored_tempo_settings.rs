@@ -228,6 +228,7 @@ const PARTLY_READ: [(&[&str], &[&str]); 3] = [
             "max_exemplars",
             "max_intervals",
             "max_response_series",
+            "partial_results",
         ],
     ),
     (

@@ -42,6 +42,9 @@ pub struct MetricsQueryConfig {
     /// Maximum number of series in a response. A response with fewer series than it should have says so.
     /// 0 means that only memory limits them. Default: 0.
     pub max_response_series: usize,
+    /// Whether a query succeeds although a generator, the bucket or a file cannot be read. Grafana shows such a
+    /// result without a warning. The parameter `partial` of a request overrides this. Default: false.
+    pub partial_results: bool,
 }
 
 /// Limits of searches.
@@ -76,6 +79,7 @@ impl Default for MetricsQueryConfig {
             max_intervals: MAX_STEPS,
             max_exemplars: 100,
             max_response_series: 0,
+            partial_results: false,
         }
     }
 }

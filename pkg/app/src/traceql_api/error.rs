@@ -61,6 +61,12 @@ pub(crate) enum QueryError {
     /// The stored spans cannot be evaluated within the limits.
     #[error(transparent)]
     Read(Arc<ReadError>),
+    /// Some stored spans are out of reach.
+    #[error(
+        "the result would be incomplete: {0}. To get it anyway, add the parameter partial=true or set \
+         query_frontend.metrics.partial_results"
+    )]
+    Incomplete(String),
     /// A thread panicked, which is logged.
     #[error("the query failed because of a defect in spanmill; the log has the reason")]
     Panicked,
@@ -97,6 +103,7 @@ impl QueryError {
             // Most other status codes for a timeout make clients retry, and the query would time
             // out again.
             Self::Timeout { .. } | Self::Read(_) => StatusCode::UNPROCESSABLE_ENTITY,
+            Self::Incomplete(_) => StatusCode::SERVICE_UNAVAILABLE,
             Self::Panicked => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
@@ -123,6 +130,7 @@ impl From<QueryError> for Status {
         match &error {
             QueryError::Tenant(error) => error.grpc_status(),
             QueryError::Timeout { .. } => Self::deadline_exceeded(error.to_string()),
+            QueryError::Incomplete(_) => Self::unavailable(error.to_string()),
             QueryError::Panicked => Self::internal(error.to_string()),
             QueryError::NotStored { .. }
             | QueryError::Parse(_)

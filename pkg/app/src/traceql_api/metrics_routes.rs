@@ -21,7 +21,7 @@ impl ApiRequest {
             exemplars: self.parameters.exemplars(limits.max_exemplars),
             max_series: self.parameters.max_series(limits.max_response_series),
         };
-        self.queries.metrics(&self.tenants, question).await
+        self.metrics(question).await
     }
 
     /// Runs a metrics query for one value of each series.
@@ -33,7 +33,22 @@ impl ApiRequest {
             exemplars: 0,
             max_series: limits.max_response_series,
         };
-        self.queries.metrics(&self.tenants, question).await
+        self.metrics(question).await
+    }
+
+    async fn metrics(&self, question: MetricsQuestion) -> Result<MetricsAnswer, QueryError> {
+        let answer = self.queries.metrics(&self.tenants, question).await?;
+        self.check_complete(&answer.unread)?;
+        Ok(answer)
+    }
+
+    /// Rejects a partial result unless one is wanted. Grafana would show it as a drop in traffic.
+    fn check_complete(&self, problems: &[String]) -> Result<(), QueryError> {
+        let default = self.queries.limits().metrics.partial_results;
+        if self.parameters.flag("partial")?.unwrap_or(default) || problems.is_empty() {
+            return Ok(());
+        }
+        Err(QueryError::Incomplete(problems.join("; ")))
     }
 
     /// Returns the attributes of a summary, and its groups.
@@ -47,6 +62,7 @@ impl ApiRequest {
         }
         let by = question.by.clone();
         let answer = self.queries.ask(&self.tenants, question).await?;
+        self.check_complete(&answer.problems)?;
         Ok((by, answer.part.finish(&answer.plan)))
     }
 }
@@ -77,13 +93,17 @@ pub(super) fn summary_question(
 }
 
 pub(super) async fn query_range(request: ApiRequest) -> HttpResult {
-    let MetricsAnswer { result, incomplete } = request.range().await?;
+    let MetricsAnswer {
+        result, incomplete, ..
+    } = request.range().await?;
     let write = move || to_json(&result_json::range(&result, incomplete.as_deref()));
     request.json(write).await
 }
 
 pub(super) async fn query_instant(request: ApiRequest) -> HttpResult {
-    let MetricsAnswer { result, incomplete } = request.instant().await?;
+    let MetricsAnswer {
+        result, incomplete, ..
+    } = request.instant().await?;
     let write = move || to_json(&result_json::instant(&result, incomplete.as_deref()));
     request.json(write).await
 }

@@ -47,6 +47,15 @@ impl Parameters {
         Ok(number.filter(|number| *number > 0).unwrap_or(default))
     }
 
+    /// Returns a boolean; `None` if it is missing.
+    pub(super) fn flag(&self, name: &'static str) -> Result<Option<bool>, QueryError> {
+        self.parsed(
+            name,
+            |text| text.to_ascii_lowercase().parse().ok(),
+            "true or false",
+        )
+    }
+
     /// Parses a parameter; `None` if it is missing. `expected` describes the accepted values.
     fn parsed<T>(
         &self,

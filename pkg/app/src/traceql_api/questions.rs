@@ -142,6 +142,32 @@ impl Times {
         }
     }
 
+    /// Leaves out the time before the oldest stored span, which would look like a time without traffic. A range
+    /// without any complete step stays as it is.
+    pub(super) fn not_before(mut self, oldest_ns: u64) -> Self {
+        let (start_ns, end_ns, first_ns) = match &mut self {
+            Self::Graph {
+                start_ns,
+                end_ns,
+                step_ns,
+            } => {
+                // The first sample counts the step before the start.
+                let border_ns = oldest_ns
+                    .checked_next_multiple_of(*step_ns)
+                    .unwrap_or(u64::MAX);
+                (start_ns, *end_ns, border_ns.saturating_add(*step_ns))
+            }
+            Self::Clipped {
+                start_ns, end_ns, ..
+            }
+            | Self::Instant { start_ns, end_ns } => (start_ns, *end_ns, oldest_ns),
+        };
+        if first_ns < end_ns {
+            *start_ns = first_ns.max(*start_ns);
+        }
+        self
+    }
+
     fn range(self) -> Result<TimeRange, QueryError> {
         let range = match self {
             Self::Graph {

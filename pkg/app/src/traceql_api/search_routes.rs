@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use axum::extract::Path;
+use axum::extract::{FromRequestParts, Path};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use traceql::ast::{Attribute, Field, Intrinsic, Scope};
 use traceql::results::SearchResult;
@@ -11,7 +14,7 @@ use super::error::QueryError;
 use super::parameters::Parameters;
 use super::questions::SearchQuestion;
 use super::questions::tags::{TagNames, TagNamesQuestion, TagValue, TagValuesQuestion};
-use super::{ApiRequest, HttpResult, result_json, to_json};
+use super::{ApiRequest, HttpResult, TraceqlApi, result_json, to_json};
 use crate::config::SearchConfig;
 
 /// The number of spans for each trace if the request does not say it.
@@ -58,6 +61,21 @@ const KINDS: [&str; 6] = [
     "server",
     "unspecified",
 ];
+
+/// The name in a path that ends with `{name}/values`. Grafana does not escape slashes in it.
+pub(super) struct TagName(String);
+
+impl FromRequestParts<TraceqlApi> for TagName {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, api: &TraceqlApi) -> Result<Self, Response> {
+        let rest = Path::<String>::from_request_parts(parts, api).await;
+        let rest = rest.map_err(IntoResponse::into_response)?;
+        let name = rest.strip_suffix("/values");
+        name.map(|name| Self(name.to_owned()))
+            .ok_or_else(|| StatusCode::NOT_FOUND.into_response())
+    }
+}
 
 impl ApiRequest {
     /// Searches traces. Without stored spans there are none. Also returns whether the result is complete.
@@ -244,14 +262,14 @@ pub(super) async fn scoped_tag_names(request: ApiRequest) -> HttpResult {
 }
 
 /// `/api/search/tag/{name}/values`: the values as text.
-pub(super) async fn tag_values(Path(name): Path<String>, request: ApiRequest) -> HttpResult {
+pub(super) async fn tag_values(TagName(name): TagName, request: ApiRequest) -> HttpResult {
     let values = request.tag_values(&name).await?;
     let write = move || json!({"tagValues": values, "metrics": {}}).to_string();
     request.json(write).await
 }
 
 /// `/api/v2/search/tag/{name}/values`: the values with their types. The name has a scope, as in a query.
-pub(super) async fn typed_tag_values(Path(name): Path<String>, request: ApiRequest) -> HttpResult {
+pub(super) async fn typed_tag_values(TagName(name): TagName, request: ApiRequest) -> HttpResult {
     let values = request.typed_tag_values(&name).await?;
     let write = move || json!({"tagValues": values, "metrics": {}}).to_string();
     request.json(write).await

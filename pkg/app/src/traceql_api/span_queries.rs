@@ -42,6 +42,9 @@ const NO_TIMEOUT: Duration = Duration::from_secs(600);
 /// Expired spans are deleted with a delay. A query over the whole retention should not complain.
 const RETENTION_TOLERANCE: Duration = Duration::from_secs(300);
 
+/// The time that a request may take to arrive. A query over exactly the retention keeps its time range.
+const REQUEST_DELAY: Duration = Duration::from_secs(1);
+
 /// Runs queries over the recent spans of tenants. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub(crate) struct SpanQueries(Arc<Dependencies>, Arc<Runners>);
@@ -75,6 +78,8 @@ pub(crate) struct MetricsAnswer {
     pub(crate) result: ResultSet,
     /// Why the result is not complete.
     pub(crate) incomplete: Option<String>,
+    /// The reasons among these that make its values wrong: stored spans that could not be read.
+    pub(super) unread: Vec<String>,
 }
 
 /// A trace, which can lack spans.
@@ -168,11 +173,15 @@ impl SpanQueries {
     pub(crate) async fn metrics(
         &self,
         tenants: &[TenantId],
-        question: MetricsQuestion,
+        mut question: MetricsQuestion,
     ) -> Result<MetricsAnswer, QueryError> {
         self.check_query(&question.query)?;
         let (start_ns, end_ns) = question.times.period();
+        let oldest = Duration::from_nanos(self.now_ns())
+            .saturating_sub(self.retention(tenants) + REQUEST_DELAY);
+        question.times = question.times.not_before(oldest.as_nanos() as u64);
         let mut answer = self.ask(tenants, question).await?;
+        let unread = answer.problems.clone();
         // A time range without any stored spans has no series, so it needs no explanation.
         if self.is_expired(tenants, start_ns) && !self.is_expired(tenants, end_ns) {
             let retention = settings::duration::format(self.retention(tenants));
@@ -190,6 +199,7 @@ impl SpanQueries {
         answer.problems.extend(result.missing_series.clone());
         Ok(MetricsAnswer {
             result,
+            unread,
             incomplete: incomplete(answer.problems),
         })
     }
