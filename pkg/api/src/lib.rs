@@ -4,6 +4,7 @@
 //! Later versions may add fields. No field changes its meaning.
 
 pub mod missing_service;
+pub mod problems;
 pub mod receivers;
 pub mod ring;
 pub mod services;

@@ -31,7 +31,12 @@ const LEVELS: [&[&str]; 7] = [
         "pkg/proto",
         "pkg/traceql",
     ],
-    &["pkg/lifecycle", "pkg/telemetry", "pkg/settings"],
+    &[
+        "pkg/lifecycle",
+        "pkg/telemetry",
+        "pkg/settings",
+        "pkg/verdict",
+    ],
     &["pkg/server", "pkg/overrides", "pkg/migration", "pkg/ui"],
     &[
         "pkg/registry",

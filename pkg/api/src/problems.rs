@@ -1,0 +1,113 @@
+//! The verdict on a tenant's services: the response of `/api/v1/problems`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::tenants::MissingNode;
+
+/// `/api/v1/problems`: the services where problems start.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ProblemsResponse {
+    /// The tenant's id.
+    pub tenant: String,
+    /// The state and the problems.
+    #[serde(flatten)]
+    pub verdict: Verdict,
+    /// Nodes of the cluster that did not respond.
+    #[serde(default)]
+    pub missing: Vec<MissingNode>,
+}
+
+/// The current and recent problems of a tenant.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdict {
+    /// Whether an empty list of problems means that all is well.
+    pub state: State,
+    /// The current problems, the most important first. A service has at most one.
+    pub problems: Vec<Problem>,
+    /// The problems that ended in the last hour, the latest first.
+    pub ended: Vec<Problem>,
+}
+
+/// The summary of a verdict. Greater values say more.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// The tenant's generator did not respond, or is of an earlier version.
+    #[default]
+    Unavailable,
+    /// No span was counted in the last minute, and that is not unusual for the tenant.
+    Idle,
+    /// The usual values are not known yet.
+    Learning,
+    /// Some requests are unusual, but no service can be named as the origin.
+    Unclear,
+    /// All is as usual.
+    Ok,
+    /// There is at least one problem.
+    Problems,
+}
+
+/// A problem, at the service where it starts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    /// The name of the service, database or external system. Empty if no spans arrive at all.
+    pub service: String,
+    /// What is wrong with it.
+    pub kind: ProblemKind,
+    /// The estimated start, in milliseconds since the Unix epoch.
+    pub since_ms: i64,
+    /// The time at which it left the verdict; none while it lasts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until_ms: Option<i64>,
+    /// The numbers that show it, as a sentence for people.
+    pub evidence: String,
+    /// The direct and indirect callers that it reaches, the nearest first.
+    pub affected: Vec<String>,
+}
+
+/// What is wrong with a service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProblemKind {
+    /// More of its requests fail than usual.
+    #[default]
+    Failing,
+    /// Calls to it fail, and it handles none.
+    Down,
+    /// Its requests take longer than usual.
+    Slow,
+    /// Its spans have stopped, and no call to it fails.
+    Silent,
+}
+
+impl State {
+    /// Returns the state as a sentence for people.
+    pub fn sentence(self) -> &'static str {
+        match self {
+            Self::Unavailable => {
+                "Cannot tell: the tenant's generator does not respond, or runs an earlier version."
+            }
+            Self::Idle => "Cannot tell: no spans were counted in the last minute.",
+            Self::Learning => {
+                "Cannot tell yet: learning what is usual takes two and a half minutes of spans."
+            }
+            Self::Unclear => {
+                "Cannot tell yet: some requests fail or are slow, but the origin is not clear."
+            }
+            Self::Ok => "No problems: errors and durations are as usual.",
+            Self::Problems => "There are problems.",
+        }
+    }
+}
+
+impl ProblemKind {
+    /// Returns the name in JSON and in labels.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Failing => "failing",
+            Self::Down => "down",
+            Self::Slow => "slow",
+            Self::Silent => "silent",
+        }
+    }
+}

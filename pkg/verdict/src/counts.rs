@@ -1,0 +1,177 @@
+//! The input of the rule: sufficient statistics of requests, which can be added and scaled.
+
+/// The time that is added to a duration before its logarithm is taken, in seconds. It keeps the jitter
+/// of very fast requests from looking like a slowdown.
+const LOG_OFFSET_SECONDS: f64 = 0.05;
+
+/// The longest mean duration that is believed, in seconds. One span with a wrong start time must not
+/// spoil the usual mean for hours.
+const MAX_SECONDS: f64 = 3_600.0;
+
+/// What was counted. An empty name stands for any that is unknown, as in overflow series.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    /// The spans of a service, of any kind. They only show that it is alive.
+    Spans {
+        /// The name of the service.
+        service: Box<str>,
+    },
+    /// All requests that a service handled, without durations. They show failures that are spread over
+    /// many endpoints.
+    Requests {
+        /// The name of the service.
+        service: Box<str>,
+    },
+    /// The requests of one name that a service handled.
+    Endpoint {
+        /// The name of the service.
+        service: Box<str>,
+        /// The span name.
+        name: Box<str>,
+    },
+    /// An edge of the service graph.
+    Call {
+        /// The caller.
+        client: Box<str>,
+        /// The called side.
+        server: Box<str>,
+        /// The kind of call.
+        connection: Connection,
+    },
+}
+
+/// The kind of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Connection {
+    /// A request between two services.
+    Direct,
+    /// A database query.
+    Database,
+    /// A message to a queue or to a consumer.
+    Message,
+    /// A request with one side that sends no spans.
+    Virtual,
+}
+
+/// The requests of a source in some time.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Counts {
+    /// The number of requests.
+    pub requests: f32,
+    /// The number of failed requests.
+    pub failed: f32,
+    /// The durations that the caller measured.
+    pub client: Timing,
+    /// The durations that the called side measured.
+    pub server: Timing,
+}
+
+/// Moments of durations and of their logarithms. Logarithms make tests robust against a few outliers.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Timing {
+    pub(crate) count: f32,
+    pub(crate) seconds: f32,
+    pub(crate) logs: f32,
+    pub(crate) squared_logs: f32,
+}
+
+impl Source {
+    /// Returns the service that handled the requests.
+    pub(crate) fn service(&self) -> &str {
+        match self {
+            Self::Spans { service }
+            | Self::Requests { service }
+            | Self::Endpoint { service, .. } => service,
+            Self::Call { server, .. } => server,
+        }
+    }
+
+    /// Returns the name of the endpoint or of the caller.
+    pub(crate) fn detail(&self) -> &str {
+        match self {
+            Self::Spans { .. } | Self::Requests { .. } => "",
+            Self::Endpoint { name, .. } => name,
+            Self::Call { client, .. } => client,
+        }
+    }
+
+    pub(crate) fn connection(&self) -> Option<Connection> {
+        match self {
+            Self::Spans { .. } | Self::Requests { .. } | Self::Endpoint { .. } => None,
+            Self::Call { connection, .. } => Some(*connection),
+        }
+    }
+}
+
+impl Counts {
+    /// Returns all numbers, in the order of the saved format.
+    pub(crate) fn numbers(&mut self) -> [&mut f32; 10] {
+        [
+            &mut self.requests,
+            &mut self.failed,
+            &mut self.client.count,
+            &mut self.client.seconds,
+            &mut self.client.logs,
+            &mut self.client.squared_logs,
+            &mut self.server.count,
+            &mut self.server.seconds,
+            &mut self.server.logs,
+            &mut self.server.squared_logs,
+        ]
+    }
+
+    pub(crate) fn add(&mut self, mut other: Self) {
+        for (own, other) in self.numbers().into_iter().zip(other.numbers()) {
+            *own += *other;
+        }
+    }
+
+    /// Returns the number of calls without a server span.
+    pub(crate) fn unanswered(&self) -> f32 {
+        self.client.count - self.server.count
+    }
+}
+
+impl Timing {
+    /// Summarizes a histogram in seconds: its sum, and the upper bound and count of each bucket, lowest first.
+    pub fn of_histogram(sum: f64, buckets: impl IntoIterator<Item = (f64, f64)>) -> Self {
+        let (mut timing, mut lower, mut estimated_sum) = (Self::default(), 0.0_f64, 0.0);
+        for (upper, count) in buckets {
+            if count > 0.0 {
+                let seconds = if upper.is_finite() {
+                    lower.midpoint(upper).max(0.0)
+                } else {
+                    ((sum - estimated_sum) / count).max(lower)
+                };
+                estimated_sum += count * seconds;
+                let log = (seconds.min(MAX_SECONDS) / LOG_OFFSET_SECONDS).ln_1p();
+                timing.count += count as f32;
+                timing.logs += (count * log) as f32;
+                timing.squared_logs += (count * log * log) as f32;
+                timing.seconds += (count * upper.min(MAX_SECONDS)) as f32;
+            }
+            lower = upper.max(0.0);
+        }
+        // So far, `seconds` is the highest sum that the buckets allow.
+        timing.seconds = timing.seconds.min(sum as f32);
+        timing
+    }
+
+    pub(crate) fn mean(self) -> f32 {
+        ratio(self.seconds, self.count)
+    }
+
+    pub(crate) fn mean_log(self) -> f32 {
+        ratio(self.logs, self.count)
+    }
+
+    /// Returns the sum of the squared differences between the logarithms and their mean.
+    pub(crate) fn squared_errors(self) -> f32 {
+        (self.squared_logs - self.logs * self.mean_log()).max(0.0)
+    }
+}
+
+/// Divides, and returns 0 if there is nothing to divide by.
+pub(crate) fn ratio(part: f32, whole: f32) -> f32 {
+    if whole > 0.0 { part / whole } else { 0.0 }
+}

@@ -1,0 +1,226 @@
+//! Long times and limits. The generator's tests have whole situations, with real spans.
+
+use binary_fields::Fields;
+
+use super::*;
+use crate::Timing;
+
+const HOUR: u32 = 3_600;
+
+fn endpoint(name: &str) -> Source {
+    Source::Endpoint {
+        service: "shop".into(),
+        name: name.into(),
+    }
+}
+
+fn counts(requests: f32, failed: f32, seconds: f64) -> Counts {
+    let buckets = [(0.5 * seconds, 0.0), (1.5 * seconds, requests.into())];
+    let server = Timing::of_histogram(seconds * f64::from(requests), buckets);
+    Counts {
+        requests,
+        failed,
+        server,
+        ..Counts::default()
+    }
+}
+
+fn healthy() -> Counts {
+    counts(100.0, 0.0, 0.1)
+}
+
+fn slow() -> Counts {
+    counts(100.0, 0.0, 1.0)
+}
+
+fn observe(detector: &mut Detector, since_ms: i64, counts: Counts) {
+    detector.begin(Period {
+        since_ms,
+        until_ms: since_ms + 15_000,
+    });
+    if counts.requests > 0.0 {
+        detector.add(endpoint("pay"), counts);
+    }
+    detector.judge(10.0);
+}
+
+/// Adds the counts every 15 s, and returns the last state.
+fn run(detector: &mut Detector, seconds: u32, counts: Counts) -> State {
+    for _ in 0..seconds / 15 {
+        observe(detector, detector.until_ms, counts);
+    }
+    detector.verdict.state
+}
+
+fn learned() -> Detector {
+    let mut detector = Detector::default();
+    assert_eq!(run(&mut detector, 135, healthy()), State::Learning);
+    assert_eq!(run(&mut detector, 15, healthy()), State::Ok);
+    detector
+}
+
+#[test]
+fn lasting_change_becomes_usual_after_six_hours_unless_most_requests_fail() {
+    for (name, counts, finally) in [
+        ("slow", slow(), State::Ok),
+        ("some errors", counts(100.0, 20.0, 0.1), State::Ok),
+        ("mostly errors", counts(100.0, 60.0, 0.1), State::Problems),
+        ("silent", Counts::default(), State::Idle),
+    ] {
+        let mut detector = learned();
+        assert_eq!(
+            run(&mut detector, 6 * HOUR, counts),
+            State::Problems,
+            "{name}"
+        );
+        assert_eq!(run(&mut detector, HOUR, counts), finally, "{name}");
+    }
+}
+
+#[test]
+fn ended_problem_is_listed_for_an_hour() {
+    let mut detector = learned();
+    run(&mut detector, 300, slow());
+    run(&mut detector, HOUR, healthy());
+    let want = Problem {
+        service: "shop".to_owned(),
+        kind: api::problems::ProblemKind::Slow,
+        since_ms: 150_000,
+        until_ms: Some(510_000),
+        evidence: "400 requests to pay took 1.0 s on average, usually 100 ms".to_owned(),
+        affected: Vec::new(),
+    };
+    assert_eq!(detector.verdict.ended, [want]);
+    run(&mut detector, 60, healthy());
+    assert_eq!(detector.verdict.ended, []);
+}
+
+#[test]
+fn service_that_fails_from_the_start_is_named_and_stays_so() {
+    let (mut detector, failing) = (Detector::default(), counts(100.0, 25.0, 0.1));
+    assert_eq!(run(&mut detector, 30, failing), State::Problems);
+    assert_eq!(run(&mut detector, HOUR, failing), State::Problems);
+    assert_eq!(run(&mut detector, 60, healthy()), State::Ok);
+}
+
+#[test]
+fn one_stall_is_no_problem() {
+    let mut detector = learned();
+    run(&mut detector, 15, counts(100.0, 0.0, 5.0));
+    assert_eq!(run(&mut detector, 120, healthy()), State::Ok);
+    assert_eq!(detector.verdict.ended, []);
+}
+
+#[test]
+fn periodic_job_is_not_silent_between_its_runs() {
+    let mut detector = Detector::default();
+    for _ in 0..10 {
+        run(&mut detector, 30, healthy());
+        assert_eq!(run(&mut detector, 270, Counts::default()), State::Idle);
+    }
+    assert_eq!(detector.verdict.ended, []);
+}
+
+#[test]
+fn long_pause_ends_problems_and_keeps_usual_values() {
+    let mut detector = learned();
+    run(&mut detector, 60, slow());
+    observe(&mut detector, 30 * MINUTE_MS, Counts::default());
+    assert_eq!(detector.verdict.state, State::Idle);
+    assert_eq!(detector.verdict.ended[0].until_ms, Some(210_000));
+    assert_eq!(run(&mut detector, 30, slow()), State::Problems);
+}
+
+#[test]
+fn sources_are_limited_and_rare_ones_are_forgotten() {
+    let mut detector = learned();
+    for number in 0..2 * MAX_NAMED_SOURCES {
+        detector.add(endpoint(&number.to_string()), counts(1.0, 0.0, 0.1));
+    }
+    assert_eq!(detector.histories.len(), MAX_NAMED_SOURCES + 1);
+    for number in 0..MAX_SOURCES {
+        let service = number.to_string().into();
+        detector.add(Source::Spans { service }, counts(1.0, 0.0, 0.1));
+    }
+    assert_eq!(detector.histories.len(), MAX_SOURCES);
+    run(&mut detector, HOUR / 4, healthy());
+    assert_eq!(detector.histories.len(), 2);
+}
+
+#[test]
+fn saved_state_comes_back_and_no_changed_byte_causes_a_panic() {
+    let (mut detector, mut bytes) = (learned(), Vec::new());
+    run(&mut detector, 60, slow());
+    detector.encode(&mut bytes);
+    assert_eq!(Detector::decode(&mut Fields::new(&bytes)), Ok(detector));
+    for place in 0..bytes.len() {
+        for value in [0, 1, 0x0f, 0x7f, 0xff] {
+            let mut damaged = bytes.clone();
+            damaged[place] = value;
+            if let Ok(mut detector) = Detector::decode(&mut Fields::new(&damaged)) {
+                observe(&mut detector, 210_000, slow());
+            }
+        }
+    }
+}
+
+/// Prints the figures of docs/measurements.md.
+#[test]
+fn cost_of_a_service_stays_small() {
+    for services in [10, 300] {
+        let name = |number: usize| Box::<str>::from(format!("service-{}", number % services));
+        let (mut detector, mut fastest) = (Detector::default(), std::time::Duration::MAX);
+        for since_ms in (0..20).map(|round| round * 15_000) {
+            let (start, until_ms) = (std::time::Instant::now(), since_ms + 15_000);
+            detector.begin(Period { since_ms, until_ms });
+            for number in 0..services {
+                detector.add(
+                    Source::Spans {
+                        service: name(number),
+                    },
+                    healthy(),
+                );
+                detector.add(
+                    Source::Requests {
+                        service: name(number),
+                    },
+                    healthy(),
+                );
+                for endpoint in 0..10 {
+                    detector.add(
+                        Source::Endpoint {
+                            service: name(number),
+                            name: name(endpoint),
+                        },
+                        healthy(),
+                    );
+                }
+                for step in 1..=3 {
+                    let call = Source::Call {
+                        client: name(number),
+                        server: name(number + step),
+                        connection: crate::Connection::Direct,
+                    };
+                    detector.add(
+                        call,
+                        Counts {
+                            client: healthy().server,
+                            ..healthy()
+                        },
+                    );
+                }
+            }
+            detector.judge(10.0);
+            if detector.verdict.state == State::Ok {
+                fastest = fastest.min(start.elapsed());
+            }
+        }
+        let (memory, mut saved) = (detector.size(), Vec::new());
+        detector.encode(&mut saved);
+        println!(
+            "{services} services: {fastest:?}, {memory} bytes, {} saved",
+            saved.len()
+        );
+        assert!(memory < 10_000 * services && saved.len() < 5_000 * services);
+    }
+}

@@ -1,0 +1,172 @@
+//! A sliding window of recent intervals, followed by an exponential moving average: the usual values.
+//!
+//! Ages are sums of the lengths of intervals, not differences of times. So the pause of a restart is
+//! not mistaken for silence.
+
+use std::ops::Range;
+
+use crate::counts::Counts;
+
+/// The length from which an interval takes no more counts, in seconds: just below the default
+/// collection interval.
+const INTERVAL_SECONDS: f32 = 14.0;
+/// The length of the windows that the rule judges, in seconds.
+const WINDOW_SECONDS: f32 = 60.0;
+/// The age at which counts become usual, in seconds. A problem that is found within this time leaves
+/// no trace in the usual values.
+const QUARANTINE_SECONDS: f32 = 90.0;
+/// The time after which usual counts have half their weight, in seconds.
+const HALF_LIFE_SECONDS: f32 = 1_800.0;
+/// The time that usual values must cover, in seconds.
+pub(crate) const LEARNING_SECONDS: f32 = 40.0;
+
+/// The recent intervals, which all sources share. The newest is first.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Timeline(pub(crate) Vec<Interval>);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Interval {
+    /// The start, in milliseconds since the Unix epoch.
+    pub(crate) since_ms: i64,
+    pub(crate) seconds: f32,
+}
+
+/// Ranges of positions in a [`Timeline`].
+#[derive(Debug)]
+pub(crate) struct Windows {
+    /// The last minute.
+    pub(crate) now: Range<usize>,
+    /// The newest intervals. Some of their calls still wait for the other side.
+    pub(crate) latest: Range<usize>,
+    /// The minute before `latest`.
+    pub(crate) earlier: Range<usize>,
+}
+
+/// The past of one source.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct History {
+    /// The counts of each interval of the timeline, back to the first one of this source.
+    pub(crate) recent: Vec<Counts>,
+    /// The number of intervals at the old end of `recent` that a problem may have influenced.
+    pub(crate) tainted: usize,
+    pub(crate) usual: Usual,
+}
+
+/// The counts of healthy times, with less weight for older ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Usual {
+    pub(crate) counts: Counts,
+    /// The number of requests among which failures were counted.
+    pub(crate) healthy_requests: f32,
+    /// The time that the counts cover.
+    pub(crate) seconds: f32,
+    /// The part of it in intervals with requests.
+    pub(crate) busy_seconds: f32,
+}
+
+impl Timeline {
+    /// Adds observed time. Returns whether it starts a new interval.
+    pub(crate) fn extend(&mut self, next: Interval) -> bool {
+        if let Some(newest) = self.0.first_mut()
+            && newest.seconds < INTERVAL_SECONDS
+        {
+            newest.seconds += next.seconds;
+            return false;
+        }
+        self.0.insert(0, next);
+        true
+    }
+
+    /// Returns the windows, if calls are counted up to `lag_seconds` later than their spans.
+    pub(crate) fn windows(&self, lag_seconds: f32) -> Windows {
+        let all = self.0.len();
+        let settled = (1..all).find(|end| self.seconds(0..*end) >= lag_seconds);
+        let settled = settled.unwrap_or(all);
+        Windows {
+            now: self.closest_to(WINDOW_SECONDS, 0),
+            latest: 0..settled,
+            earlier: self.closest_to(WINDOW_SECONDS, settled),
+        }
+    }
+
+    /// Removes the oldest interval if it is old enough to become usual.
+    pub(crate) fn pop_expired(&mut self, windows: &Windows) -> Option<Interval> {
+        let kept = self.closest_to(QUARANTINE_SECONDS, 0).end;
+        let is_expired = self.0.len() > kept.max(windows.earlier.end);
+        self.0.pop_if(|_| is_expired)
+    }
+
+    /// Returns the intervals from `start` on whose total length is closest to `seconds`, at least one.
+    fn closest_to(&self, seconds: f32, start: usize) -> Range<usize> {
+        let middle = |place| {
+            self.seconds(start..place)
+                .midpoint(self.seconds(start..place + 1))
+        };
+        let end = (start + 1..self.0.len()).find(|place| middle(*place) > seconds);
+        start..end.unwrap_or(self.0.len())
+    }
+
+    pub(crate) fn seconds(&self, range: Range<usize>) -> f32 {
+        let intervals = self.0.iter().take(range.end).skip(range.start);
+        intervals.map(|interval| interval.seconds).sum()
+    }
+
+    /// Returns the start of the oldest of the newest `intervals`, in milliseconds since the Unix epoch.
+    pub(crate) fn start_of_last(&self, intervals: usize) -> i64 {
+        let oldest = self.0.iter().take(intervals.max(1)).next_back();
+        oldest.map_or(0, |interval| interval.since_ms)
+    }
+}
+
+impl History {
+    pub(crate) fn sum(&self, range: &Range<usize>) -> Counts {
+        let mut sum = Counts::default();
+        for counts in self.recent.iter().take(range.end).skip(range.start) {
+            sum.add(*counts);
+        }
+        sum
+    }
+
+    /// Moves the oldest interval, which has this length, to the usual values.
+    pub(crate) fn learn_oldest(&mut self, seconds: f32) {
+        let Some(mut counts) = self.recent.pop() else {
+            return;
+        };
+        let (usual, is_tainted) = (&mut self.usual, self.tainted > 0);
+        self.tainted = self.tainted.saturating_sub(1);
+        if is_tainted && usual.seconds >= LEARNING_SECONDS {
+            return;
+        }
+        let decay = (-seconds / HALF_LIFE_SECONDS).exp2();
+        usual.numbers().for_each(|number| *number *= decay);
+        if is_tainted {
+            // A source that fails from its start still needs usual durations and a usual rate.
+            counts.failed = 0.0;
+        } else {
+            usual.healthy_requests += counts.requests;
+        }
+        usual.counts.add(counts);
+        usual.seconds += seconds;
+        if counts.requests > 0.0 {
+            usual.busy_seconds += seconds;
+        }
+    }
+
+    /// Returns whether so little is left that the source can be forgotten.
+    pub(crate) fn has_faded(&self) -> bool {
+        let is_empty = |counts: &Counts| *counts == Counts::default();
+        self.usual.counts.requests < 0.75 && self.recent.iter().all(is_empty)
+    }
+}
+
+impl Usual {
+    /// Returns all numbers, in the order of the saved format.
+    pub(crate) fn numbers(&mut self) -> impl Iterator<Item = &mut f32> {
+        let own = [
+            &mut self.healthy_requests,
+            &mut self.seconds,
+            &mut self.busy_seconds,
+        ];
+        self.counts.numbers().into_iter().chain(own)
+    }
+}

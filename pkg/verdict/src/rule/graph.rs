@@ -1,0 +1,101 @@
+//! The service graph, with the signals of each node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::signal::Signal;
+use crate::counts::{Connection, Counts, Source};
+
+/// A service, database, queue or external system.
+#[derive(Debug, Default)]
+pub(super) struct Node<'a> {
+    /// Empty for all whose names are unknown.
+    pub(super) name: &'a str,
+    /// All of its spans.
+    pub(super) spans: Option<&'a Signal<'a>>,
+    /// All requests that it handled.
+    pub(super) requests: Option<&'a Signal<'a>>,
+    /// Its endpoints. There are none without span metrics.
+    pub(super) handled: Vec<&'a Signal<'a>>,
+    /// Calls and messages to it.
+    pub(super) incoming: Vec<&'a Signal<'a>>,
+    /// Its calls that it waits for.
+    pub(super) outgoing: Vec<&'a Signal<'a>>,
+    /// The messages that it sends.
+    pub(super) messages: Vec<&'a Signal<'a>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Graph<'a> {
+    pub(super) nodes: BTreeMap<&'a str, Node<'a>>,
+    /// The signals that show whether any spans arrive.
+    pub(super) vital_signs: Vec<&'a Signal<'a>>,
+}
+
+impl<'a> Graph<'a> {
+    pub(super) fn new(signals: &'a [Signal<'a>]) -> Self {
+        let mut graph = Self {
+            nodes: BTreeMap::new(),
+            vital_signs: Vec::new(),
+        };
+        for signal in signals {
+            match signal.source {
+                Source::Spans { service } => {
+                    graph.node(service).spans = Some(signal);
+                    graph.vital_signs.push(signal);
+                }
+                Source::Requests { service } => graph.node(service).requests = Some(signal),
+                Source::Endpoint { service, .. } => graph.node(service).handled.push(signal),
+                Source::Call {
+                    client,
+                    server,
+                    connection,
+                } => {
+                    graph.node(server).incoming.push(signal);
+                    if signal.is_awaited() {
+                        graph.node(client).outgoing.push(signal);
+                    }
+                    if *connection == Connection::Message {
+                        graph.node(client).messages.push(signal);
+                    }
+                }
+            }
+        }
+        // Calls are the second choice, because some count minutes after their spans.
+        if graph.vital_signs.is_empty() {
+            graph.vital_signs.extend(signals);
+        }
+        graph
+    }
+
+    fn node(&mut self, name: &'a str) -> &mut Node<'a> {
+        self.nodes.entry(name).or_insert_with(|| Node {
+            name,
+            ..Node::default()
+        })
+    }
+
+    /// Returns whether any span was counted in a window.
+    pub(super) fn has_spans(&self, window: fn(&Signal<'_>) -> Counts) -> bool {
+        self.vital_signs
+            .iter()
+            .any(|signal| window(signal).requests > 0.0)
+    }
+
+    /// Returns a service and those that wait for it, breadth first, along the calls that `follows` accepts.
+    pub(super) fn with_callers(
+        &self,
+        service: &str,
+        follows: impl Fn(&Signal<'_>) -> bool,
+    ) -> Vec<String> {
+        let (mut found, mut seen, mut next) = (vec![service], BTreeSet::from([service, ""]), 0);
+        while let Some(node) = found.get(next).and_then(|name| self.nodes.get(name)) {
+            for call in &node.incoming {
+                if call.is_awaited() && follows(call) && seen.insert(call.source.detail()) {
+                    found.push(call.source.detail());
+                }
+            }
+            next += 1;
+        }
+        found.into_iter().map(str::to_owned).collect()
+    }
+}
