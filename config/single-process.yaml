@@ -77,7 +77,7 @@ overrides:
   # overrides.example.yaml.
   defaults:
     metrics_generator:
-      # Also available: host-info, and parts of span-metrics: span-metrics-count,
+      # Also available: host-info, problems, and parts of span-metrics: span-metrics-count,
       # span-metrics-latency, span-metrics-size.
       processors: [span-metrics, service-graphs]
       # Most active series of a tenant; 0 means no limit.

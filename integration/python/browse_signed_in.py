@@ -18,6 +18,7 @@ SERVICE, OTHER_SERVICE = "acme-checkout", "globex-ledger"
 JSON_PAGES = [
     "/api/v1/service-map",
     "/api/v1/services",
+    "/api/v1/problems",
     f"/api/v1/service?name={OTHER_SERVICE}",
     "/api/v1/tenants",
     "/api/v1/tenants/globex",

@@ -44,11 +44,11 @@ def config(api: int, admin: int, internal: int, grpc: int, http: int) -> dict:
 
 
 def failing_shop(spangen: Path) -> str:
-    """Returns the topology of the web shop, with a service that fails every fourth time."""
+    """Returns the topology of the web shop, with a service that fails four times in ten."""
     shop = subprocess.check_output([spangen, "--print-topology"], text=True)
     payments = shop.index("- name: payments")
     assert "errors: 2\n" in shop[payments:], "payments do not fail now and then"
-    return shop[:payments] + shop[payments:].replace("errors: 2\n", "errors: 25\n", 1)
+    return shop[:payments] + shop[payments:].replace("errors: 2\n", "errors: 40\n", 1)
 
 
 def take_pictures(url: str, directory: Path) -> None:

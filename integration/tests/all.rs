@@ -41,6 +41,7 @@ mod otlp_export;
 mod outages;
 mod overrides_api;
 mod packages;
+mod problems;
 mod prometheus_compare;
 mod prometheus_reads_native_histograms;
 mod prometheus_receives_remote_write;

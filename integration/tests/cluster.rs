@@ -15,6 +15,7 @@ mod home_failures;
 mod homes;
 mod learned_targets;
 mod missing_processors;
+mod problems;
 mod promises;
 mod random_faults;
 mod receiver_outage;

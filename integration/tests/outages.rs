@@ -1,4 +1,5 @@
-//! Outages of a real application show in Prometheus exactly as the application counted them.
+//! Outages of a real application show in Prometheus exactly as the application counted them, and the
+//! verdict names their origins.
 //!
 //! `python/outages` has the application and stages its outages, each for a tenant of its own. All
 //! settings that decide what counts have their defaults.
@@ -91,7 +92,14 @@ async fn prometheus_has_the_calls_and_failures_that_the_application_counted() ->
     let spanmill = Spanmill::builder().config(&config.to_string());
     let spanmill = spanmill.start().await?;
 
-    let truth = stage_outages(&spanmill, &checkout).await?;
+    let truth = run_shop(
+        "stage_outages.py",
+        &spanmill,
+        "/metrics/generated",
+        &checkout,
+    )
+    .await?;
+    let truth: Truth = serde_json::from_str(&truth)?;
     // A span that still waits could add a wrong call after the comparison.
     spanmill.settled().await?;
     wait_for_new_samples(&prometheus).await?;
@@ -119,7 +127,24 @@ async fn prometheus_has_the_calls_and_failures_that_the_application_counted() ->
     prometheus.stop().await
 }
 
-async fn stage_outages(spanmill: &Spanmill, checkout: &[String]) -> anyhow::Result<Truth> {
+#[tokio::test]
+async fn verdict_names_the_origin_of_each_fault() -> anyhow::Result<()> {
+    let checkout = java::with_agent("Checkout.java")?;
+    let config =
+        "overrides: {defaults: {metrics_generator: {processors: [span-metrics, service-graphs]}}}";
+    let spanmill = Spanmill::builder().config(config).start().await?;
+    let verdicts = run_shop("name_origins.py", &spanmill, "/api/v1/problems", &checkout).await?;
+    println!("{verdicts}");
+    spanmill.stop().await.map(drop)
+}
+
+/// Runs a script that starts the application and reads `path` of the HTTP API. Returns its output.
+async fn run_shop(
+    script: &str,
+    spanmill: &Spanmill,
+    path: &str,
+    checkout: &[String],
+) -> anyhow::Result<String> {
     // Reserved, so that no other test takes the port of a service while it is down.
     let mut ports = BTreeMap::new();
     for service in ["checkout", "frontend", "inventory", "pricing"] {
@@ -127,18 +152,13 @@ async fn stage_outages(spanmill: &Spanmill, checkout: &[String]) -> anyhow::Resu
     }
     let numbers = ports.iter().map(|(service, port)| (service, port.number()));
     let numbers = serde_json::to_string(&numbers.collect::<BTreeMap<_, _>>())?;
-    let arguments = [
-        spanmill.otlp_http(),
-        spanmill.api("/metrics/generated"),
-        numbers,
-    ];
+    let arguments = [spanmill.otlp_http(), spanmill.api(path), numbers];
     let arguments: Vec<_> = arguments
         .iter()
         .chain(checkout)
         .map(String::as_str)
         .collect();
-    let output = python::run_long("outages/stage_outages.py", &arguments).await?;
-    Ok(serde_json::from_str(&output)?)
+    python::run_long(&format!("outages/{script}"), &arguments).await
 }
 
 /// Waits until Prometheus has all of a collection that started after this call, for each tenant.

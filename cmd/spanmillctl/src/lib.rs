@@ -21,6 +21,7 @@ mod red;
 mod reference;
 mod ring;
 mod spool;
+mod status;
 mod tenants;
 mod text_table;
 mod trace_span;
@@ -49,6 +50,7 @@ enum Command {
     Reference(reference::Args),
     Ring(ring::Args),
     Spool(spool::Args),
+    Status(status::Args),
     Tenant(tenants::OneArgs),
     Tenants(tenants::Args),
     TraceSpan(trace_span::Args),
@@ -59,6 +61,7 @@ pub fn main() -> ExitCode {
     let args: Args = manual::parse();
     let failure = match args.command {
         Command::Compare(_) => ExitCode::from(compare::FAILURE),
+        Command::Status(_) => ExitCode::from(status::FAILURE),
         _ => ExitCode::FAILURE,
     };
     match run(args) {
@@ -90,6 +93,7 @@ fn run(args: Args) -> anyhow::Result<(String, ExitCode)> {
         Command::Reference(args) => Ok(reference::run(&args)),
         Command::Ring(args) => block_on(ring::run(&args)),
         Command::Spool(args) => spool::run(&args),
+        Command::Status(args) => return block_on(status::run(&args)),
         Command::Tenant(args) => block_on(tenants::one(&args)),
         Command::Tenants(args) => block_on(tenants::run(&args)),
         Command::TraceSpan(args) => trace_span::run(&args),

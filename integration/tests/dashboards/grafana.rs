@@ -79,6 +79,10 @@ impl<'a> Dashboard<'a> {
             for target in list(&panel["targets"]) {
                 let query = self.expanded(&target["expr"]);
                 let found = self.results(target).await?;
+                // This processor is off by default. Its panel has a test of its own.
+                if query.contains("traces_problem") {
+                    continue;
+                }
                 let mut values = found.iter().flat_map(|series| &series.values);
                 let is_enough = |value: f64| value > 0.0 || zeros.contains(&title);
                 ensure!(

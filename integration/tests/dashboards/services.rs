@@ -9,7 +9,7 @@ use tempfile::NamedTempFile;
 use super::files::mixin;
 use super::grafana::{Dashboard, by_labels, model};
 use super::operations;
-use super::shop::{SECONDS, Shop, has_durations, has_rates, has_shares};
+use super::shop::{SECONDS, SPANS, Shop, has_durations, has_rates, has_shares, request};
 
 const DASHBOARDS: [&str; 3] = ["services", "service", "service-graph"];
 const NATIVE: &str = "generate_native_histograms: native";
@@ -88,6 +88,24 @@ async fn series_need_no_label_for_the_tenant() -> anyhow::Result<()> {
         let services = Dashboard::open(&shop.prometheus, &models[0], &[]).await?;
         ensure!(services.options("tenant").is_empty());
         check_dashboards(&shop.prometheus, &models, &[], "s").await
+    })
+    .await?;
+    shop.finish().await
+}
+
+#[tokio::test]
+async fn panel_of_problems_names_only_the_origin() -> anyhow::Result<()> {
+    let mut shop =
+        Shop::start("processors: [span-metrics, service-graphs, problems]", "{}").await?;
+    for first_trace in [100, 200, 300] {
+        shop.send("acme", &request(first_trace), SPANS).await?;
+    }
+    let services = model("services")?;
+    eventually("the problem", || async {
+        let services = Dashboard::open(&shop.prometheus, &services, &[("tenant", "acme")]).await?;
+        let problems = by_labels(services.query("Problems", "A").await?);
+        ensure!(problems.keys().eq(["failing payments"]), "{problems:?}");
+        Ok(())
     })
     .await?;
     shop.finish().await

@@ -75,7 +75,7 @@ impl Shop {
             .await
     }
 
-    async fn send(
+    pub(super) async fn send(
         &mut self,
         tenant: &'static str,
         request: &ExportTraceServiceRequest,

@@ -136,6 +136,9 @@ function(config)
     dashboard('spanmill-services', 'Services', 'Requests, errors and durations of all services.', nameVariables + [kinds], [[
       null,
       [panel + g.links(link('__field.labels.service')) for panel in topGraphs('services', '{{service}}', queries(interval), named)] + [
+        g.graph('Problems', 'The services where problems start. Needs the processor `problems`.', 'none', [
+          ['{{service}} {{kind}}', 'max by (service, kind) (traces_problem{%s})' % tenant],
+        ]) + g.whenEmpty('No problems, or the processor is off') + g.links(link('__field.labels.service')) + g.width(24) + g.height(5),
         g.table(
           'Services',
           'Values over the whole time range. Select a service to see its endpoints.',

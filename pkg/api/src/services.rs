@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::problems::Verdict;
 use crate::tenants::MissingNode;
 
 /// `/api/v1/service-map` and `/api/v1/services`: all services, and the calls between them.
@@ -24,6 +25,9 @@ pub struct ServicesResponse {
     /// if there are no services.
     #[serde(default)]
     pub time_rejections: TimeRejections,
+    /// The problems, as in `/api/v1/problems`.
+    #[serde(default)]
+    pub verdict: Verdict,
     /// Services, databases, queues and external callers, by name.
     pub services: Vec<ServiceSummary>,
     /// Calls between them. Empty in the response of `/api/v1/services`.

@@ -1,13 +1,15 @@
 //! The recent activity of a tenant's services, for the web pages: requests, errors and durations
-//! of the last minute, and one value a minute for the last hour.
+//! of the last minute, one value a minute for the last hour, and the verdict on their problems.
 //!
 //! Rates are computed without Prometheus, from the difference between the registry's counts and a
 //! copy of them ([`Baseline`]). There are two copies, and the newer one is replaced every 30 s.
-//! Pushes do no work for this.
+//! A third one is replaced with each verdict. Pushes do no work for this.
 
 mod last_hour;
 mod registry_reader;
 mod report;
+mod saved;
+mod verdict_input;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use registry::Baseline;
+use verdict::Detector;
 
 pub use self::report::{
     ActivityReport, Durations, EdgeActivity, EndpointActivity, InstanceActivity, MinuteActivity,
@@ -24,10 +27,14 @@ pub use self::report::{
 use self::last_hour::LastHour;
 use self::registry_reader::{read_report, tables, traced_requests};
 use crate::aggregator::Aggregator;
+use crate::processors::problems;
 
 /// The age at which the newer baseline is replaced, in milliseconds. Rates are computed since the
 /// older one, so they cover 30 to 60 s, and up to one collection interval more.
 const BASELINE_INTERVAL_MS: i64 = 30_000;
+
+/// The age from which a collection or a view renews the verdict, in milliseconds.
+const VERDICT_INTERVAL_MS: i64 = 4_000;
 
 /// The time for which a tenant's activity is recorded after its last page view, even if the memory
 /// limit is reached, in milliseconds.
@@ -65,6 +72,7 @@ struct Recorded {
     /// `None` while nothing is recorded.
     baselines: Option<Baselines>,
     hours: HashMap<Box<str>, LastHour>,
+    detector: Detector,
     /// The part of [`Memory::used`] that this tenant takes, in bytes.
     bytes: usize,
     /// The time of the last page view, in milliseconds since the Unix epoch.
@@ -75,6 +83,8 @@ struct Recorded {
 struct Baselines {
     older: Baseline,
     newer: Baseline,
+    /// The counts at the last verdict.
+    judged: Baseline,
 }
 
 impl ActivityMemory {
@@ -113,7 +123,7 @@ impl Activity {
     /// Starts recording, if the memory limit of all tenants allows it.
     pub(crate) fn start(memory: ActivityMemory, source: &Aggregator, now_ms: i64) -> Self {
         let mut recorded = Recorded::default();
-        if memory.has_room() {
+        if memory.has_room() || source.tables.problems.is_some() {
             recorded.start(source, now_ms);
         }
         Self {
@@ -122,12 +132,21 @@ impl Activity {
         }
     }
 
-    /// Continues with another registry, whose counts so far do not belong to the recent activity.
+    /// Starts again with another registry, whose counts so far do not belong to the recent activity.
     pub(crate) fn restart(&self, source: &Aggregator, now_ms: i64) {
         let mut recorded = self.recorded.lock();
+        (recorded.hours, recorded.detector) = Default::default();
         if recorded.baselines.is_some() {
             recorded.start(source, now_ms);
         }
+        self.account(&mut recorded);
+    }
+
+    /// Renews the verdict and its gauge. An idle tenant needs this, too: it may be silent.
+    pub(crate) fn judge(&self, source: &Aggregator, now_ms: i64) {
+        let mut recorded = self.recorded.lock();
+        recorded.judge(source, now_ms);
+        problems::write(source, &recorded.detector.verdict().problems, now_ms);
     }
 
     /// Moves the baselines forward for a tenant that was idle since the last call. Without this,
@@ -146,7 +165,8 @@ impl Activity {
         let is_viewed = recorded
             .viewed_ms
             .is_some_and(|viewed_ms| now_ms - viewed_ms < RECORDED_AFTER_VIEW_MS);
-        if is_viewed || self.memory.has_room() {
+        // Alerts on the gauge must not depend on the memory that other tenants use.
+        if is_viewed || source.tables.problems.is_some() || self.memory.has_room() {
             recorded.record_traces(source, now_ms);
             recorded.advance(source, now_ms);
         } else {
@@ -155,6 +175,10 @@ impl Activity {
                 ..Recorded::default()
             };
         }
+        self.account(&mut recorded);
+    }
+
+    fn account(&self, recorded: &mut Recorded) {
         let bytes = recorded.size();
         let before = std::mem::replace(&mut recorded.bytes, bytes);
         self.memory.replace(before, bytes);
@@ -169,12 +193,14 @@ impl Activity {
     ) -> ActivityReport {
         let mut recorded = self.recorded.lock();
         recorded.viewed_ms = Some(now_ms);
+        recorded.judge(source, now_ms);
+        let verdict = recorded.detector.verdict().clone();
         let Some(baselines) = &recorded.baselines else {
             // This is the first view of a tenant that was not recorded. The report has averages
             // since the start of its series, and the next one has rates since this view.
             let report = read_report(source, &Baseline::default(), detail, now_ms);
             recorded.start(source, now_ms);
-            return report;
+            return ActivityReport { verdict, ..report };
         };
         let mut report = read_report(source, &baselines.older, detail, now_ms);
         for service in &mut report.services {
@@ -187,7 +213,7 @@ impl Activity {
             let hour = recorded.hours.get(detail.name.as_str());
             detail.traces = hour.map(LastHour::traces).unwrap_or_default();
         }
-        report
+        ActivityReport { verdict, ..report }
     }
 }
 
@@ -196,8 +222,22 @@ impl Recorded {
         let newer = source.registry.baseline(&tables(source), now_ms);
         self.baselines = Some(Baselines {
             older: newer.clone(),
+            judged: newer.clone(),
             newer,
         });
+    }
+
+    fn judge(&mut self, source: &Aggregator, now_ms: i64) {
+        if let Some(Baselines { judged, .. }) = &mut self.baselines
+            // A view can read the clock before a collection, and get the lock after it.
+            && (now_ms - judged.at_ms()).abs() >= VERDICT_INTERVAL_MS
+        {
+            verdict_input::read(&mut self.detector, source, judged, now_ms);
+            // Before the rule runs, because spans between the reading and the copy are not judged.
+            *judged = source.registry.baseline(&tables(source), now_ms);
+            self.detector
+                .judge(source.config.service_graphs.wait.as_secs_f32());
+        }
     }
 
     fn advance(&mut self, source: &Aggregator, now_ms: i64) {
@@ -234,10 +274,11 @@ impl Recorded {
     fn size(&self) -> usize {
         let baselines = self.baselines.as_ref();
         let baselines = baselines.map_or(0, |baselines| {
-            baselines.older.size() + baselines.newer.size()
+            baselines.older.size() + baselines.newer.size() + baselines.judged.size()
         });
         let hours = self.hours.iter();
         baselines
+            + self.detector.size()
             + hours
                 .map(|(name, hour)| name.len() + hour.size())
                 .sum::<usize>()

@@ -59,7 +59,7 @@ pub(crate) struct Instance {
     /// The processor of a trial, which also reads the pushes.
     pub(crate) shadow: ArcSwapOption<Aggregator>,
     pub(crate) inspections: Inspections,
-    activity: Activity,
+    pub(crate) activity: Activity,
     role: RoleCounters,
     status: Status,
     pub(crate) metrics: TenantMetrics,
@@ -316,6 +316,9 @@ impl Instance {
         let aggregator = self.aggregator();
         self.inspections.forget_outdated(now_ms);
         self.status.log_warnings(&aggregator, &self.metrics);
+        if self.is_home() {
+            self.activity.judge(&aggregator, now_ms);
+        }
         let mut collected = None;
         if !self.is_home() {
             self.collector.take_first_push_ms();

@@ -50,7 +50,7 @@ pub enum ProcessorEstimateError {
         processor: Processor,
     },
     /// The processor makes no series.
-    #[error("{processor} makes no series")]
+    #[error("{processor} makes no series from spans")]
     NoSeries {
         /// The processor.
         processor: Processor,

@@ -2,10 +2,11 @@
 //! graphs, and host info.
 
 pub(crate) mod host_info;
+pub(crate) mod problems;
 pub(crate) mod service_graphs;
 pub(crate) mod span_metrics;
 
-use overrides::TenantConfig;
+use overrides::{Processor, TenantConfig};
 use registry::{Registry, Schema, TableId};
 
 use self::host_info::HostInfo;
@@ -27,6 +28,8 @@ pub(crate) struct Processors {
     pub(crate) service_graphs: Option<ServiceGraphs>,
     /// Hosts that send spans; `None` if switched off.
     pub(crate) host_info: Option<HostInfo>,
+    /// Whether the verdict is written as a gauge.
+    has_problems: bool,
 }
 
 /// The tables that [`Processors`] have in a registry. A table is `None` if its metrics are off.
@@ -44,6 +47,7 @@ pub(crate) struct Tables {
     /// Spans that are part of no edge.
     pub(crate) lost: Option<TableId>,
     pub(crate) hosts: Option<TableId>,
+    pub(crate) problems: Option<TableId>,
     /// The schemas whose additional buckets wait for room under the series limit.
     pub(crate) postponed: Vec<Schema>,
 }
@@ -59,6 +63,7 @@ impl Processors {
             span_metrics,
             service_graphs,
             host_info,
+            has_problems: config.processors.contains(Processor::Problems),
         }
     }
 
@@ -93,6 +98,7 @@ impl Processors {
             edges: table(graphs.map(|it| fitting(it.schema())), &before.edges),
             lost: table(graphs.and_then(ServiceGraphs::lost_schema), &before.lost),
             hosts: table(self.host_info.as_ref().map(HostInfo::schema), &before.hosts),
+            problems: table(self.has_problems.then(problems::schema), &before.problems),
             postponed,
         }
     }

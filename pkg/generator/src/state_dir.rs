@@ -28,18 +28,27 @@ pub(crate) enum StateFile {
     Edges,
     /// What service graphs have learned about targets. In a cluster it is part of the home's state.
     Learned,
+    /// The verdict and the charts. In a cluster they are part of the home's state.
+    Activity,
     /// In a cluster, instead of the series: what no other generator has taken.
     Home,
 }
 
 impl StateFile {
-    const ALL: [Self; 4] = [Self::Registry, Self::Edges, Self::Learned, Self::Home];
+    const ALL: [Self; 5] = [
+        Self::Registry,
+        Self::Edges,
+        Self::Learned,
+        Self::Activity,
+        Self::Home,
+    ];
 
     fn name(self) -> &'static str {
         match self {
             Self::Registry => "registry",
             Self::Edges => "edges",
             Self::Learned => "learned",
+            Self::Activity => "activity",
             Self::Home => "home",
         }
     }

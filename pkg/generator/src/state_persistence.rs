@@ -167,6 +167,15 @@ fn restore_tenant(
         // the state.
         return Ok(None);
     };
+    if let Err(error) =
+        instance
+            .activity
+            .restore(directory, &instance.aggregator(), tenants.now_ms())
+    {
+        dependencies.metrics.restore_failures.inc();
+        let (tenant, error) = (&header.tenant, error_chain(&error));
+        tracing::warn!(%tenant, %error, "cannot restore the activity, charts and usual values start again");
+    }
     restore_edges(&header.tenant, &instance);
     Ok(Some(stats))
 }
@@ -221,6 +230,7 @@ fn save_tenant(
     if saved.is_some() {
         instance.waiting_spans().save(directory)?;
         instance.learned_targets().save(directory)?;
+        instance.activity.save(directory)?;
     }
     Ok(saved)
 }

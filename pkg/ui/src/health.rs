@@ -1,4 +1,4 @@
-//! The health of services and calls, by the share of failed requests.
+//! The color of services and calls, by the share of failed requests. It says nothing about the origin.
 
 use api::services::RequestStats;
 

@@ -9,7 +9,7 @@ mod arrange;
 mod draw;
 mod graph;
 mod layout;
-mod problems;
+pub(crate) mod problems;
 mod tables;
 mod text;
 
@@ -19,8 +19,8 @@ use maud::{Markup, html};
 use crate::elements::{partial_notice, time_notices, time_of_day};
 use crate::format::period;
 use crate::frame::{Frame, Page};
+use crate::links::Link;
 use graph::Graph;
-use problems::Target;
 use text::shortened;
 
 /// Seconds between two refreshes.
@@ -42,9 +42,11 @@ pub fn page(frame: &Frame, response: &ServicesResponse, options: &MapOptions) ->
     let mut graph = Graph::of(response);
     let names: Vec<&str> = graph.nodes.iter().map(|node| node.name).collect();
     let focus = options.focus.as_deref().filter(|focus| !focus.is_empty());
-    let mut elsewhere = focus.map_or_else(Vec::new, |_| problems::origins(&graph));
     let focused = focus.map(|focus| graph.focus(focus));
-    elsewhere.retain(|other| !graph.nodes.iter().any(|node| node.name == other.name));
+    let link = |service: &str| match graph.nodes.iter().find(|node| node.name == service) {
+        Some(node) => Link::to(&format!("#{}", node.id)),
+        None => frame.link("/").with("focus", service),
+    };
     let content = html! {
         div.map-head {
             h1 {
@@ -59,12 +61,10 @@ pub fn page(frame: &Frame, response: &ServicesResponse, options: &MapOptions) ->
         }
         (partial_notice(&response.missing))
         div #map-notices data-live { (notices(frame, response, &graph)) }
+        p.map-state #map-state data-live { (problems::line(&response.verdict, link)) }
         @if graph.nodes.is_empty() {
             (nothing(frame, response, focused))
         } @else {
-            p.map-state #map-state data-live {
-                (problems::line(frame, &graph, Target::Map, &elsewhere))
-            }
             (map(frame, &graph))
             details.map-tables #map-tables {
                 summary { "Show as tables" }
@@ -72,17 +72,13 @@ pub fn page(frame: &Frame, response: &ServicesResponse, options: &MapOptions) ->
                 div.scroll { (tables::calls(frame, &graph)) }
             }
         }
+        (problems::last_hour(frame, &response.verdict))
     };
     let refresh = match graph.nodes.len() > MANY {
         true => SLOW_REFRESH_SECONDS,
         false => REFRESH_SECONDS,
     };
     frame.page(Page::Map, "Service map", Some(refresh), &content)
-}
-
-/// Renders the status line, with links to the pages of the services.
-pub(crate) fn problems(frame: &Frame, response: &ServicesResponse) -> Markup {
-    problems::line(frame, &Graph::of(response), Target::Service(frame), &[])
 }
 
 fn map(frame: &Frame, graph: &Graph<'_>) -> Markup {
@@ -169,6 +165,8 @@ fn nothing(frame: &Frame, response: &ServicesResponse, focused: Option<usize>) -
             @if focused.is_some() && !response.services.is_empty() {
                 p { "No service has this name." }
                 p { a href=(frame.link("/")) { "Show all services" } }
+            } @else if !response.verdict.problems.is_empty() {
+                p { "All series have ended. " a href=(frame.link("/send")) { "Send traces" } }
             } @else if response.has_spans {
                 p { "Spans have arrived. Services appear here after the next collection." }
             } @else {

@@ -54,8 +54,9 @@ fn nothing(frame: &Frame, response: &ServicesResponse) -> Markup {
     }
 }
 
-/// Renders the number of services, and those that fail most.
+/// Renders the number of services, and the verdict.
 fn summary(frame: &Frame, response: &ServicesResponse) -> Markup {
+    let link = |service: &str| frame.link("/service").with("name", service);
     html! {
         p.summary {
             span data-count="services" { (counted(response.services.len() as u64, "service")) }
@@ -67,7 +68,7 @@ fn summary(frame: &Frame, response: &ServicesResponse) -> Markup {
             }
             "."
         }
-        p.map-state { (map::problems(frame, response)) }
+        p.map-state { (map::problems::line(&response.verdict, link)) }
     }
 }
 
@@ -165,8 +166,8 @@ mod tests {
     }
 
     #[test]
-    fn failing_services_are_named_worst_first_and_text_is_escaped() {
-        let response = ServicesResponse {
+    fn verdict_links_to_the_service_and_text_is_escaped() {
+        let mut response = ServicesResponse {
             services: vec![
                 service("cart", 10.0, 1.0, None),
                 service("<script>", 10.0, 5.0, None),
@@ -175,16 +176,20 @@ mod tests {
             period_seconds: 60.0,
             ..ServicesResponse::default()
         };
+        response.verdict.problems.push(api::problems::Problem {
+            service: "<script>".to_owned(),
+            ..Default::default()
+        });
         let page = page(&Frame::default(), &response, "errors");
         assert!(!page.contains("<script>\""), "{page}");
         let failing = page.split("Failing: ").nth(1).unwrap();
         let failing = failing.split("</p>").next().unwrap();
         assert!(
-            failing.contains("&lt;script&gt;</bdi></a> 50 %, "),
+            failing.contains("&lt;script&gt;</bdi></a> since "),
             "{failing}"
         );
         assert!(
-            failing.contains("cart") && !failing.contains("fine"),
+            failing.contains("/service?name=") && !failing.contains("cart"),
             "{failing}"
         );
         assert!(

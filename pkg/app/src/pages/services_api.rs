@@ -1,10 +1,11 @@
-//! `/api/v1/service-map`, `/api/v1/services` and `/api/v1/service`: the recent activity of a
-//! tenant's services, collected from all nodes of a cluster.
+//! `/api/v1/service-map`, `/api/v1/services`, `/api/v1/service` and `/api/v1/problems`: the recent
+//! activity of a tenant's services, collected from all nodes of a cluster.
 
 mod activity_response;
 
 use std::time::Duration;
 
+use api::problems::ProblemsResponse;
 use api::services::{ServiceResponse, ServicesResponse};
 use api::tenants::MissingNode;
 use axum::extract::{Query, State};
@@ -69,6 +70,7 @@ impl Services {
             .route("/api/v1/service-map", get(map))
             .route("/api/v1/services", get(list))
             .route("/api/v1/service", get(one))
+            .route("/api/v1/problems", get(problems))
             .with_state(self)
     }
 
@@ -184,6 +186,19 @@ async fn list(
     let mut response = map(services, uri, headers).await?;
     response.edges.clear();
     Ok(response)
+}
+
+async fn problems(
+    services: State<Services>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Json<ProblemsResponse>, Rejection> {
+    let Json(response) = map(services, uri, headers).await?;
+    Ok(Json(ProblemsResponse {
+        tenant: response.tenant,
+        verdict: response.verdict,
+        missing: response.missing,
+    }))
 }
 
 async fn one(

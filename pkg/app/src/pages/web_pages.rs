@@ -170,7 +170,7 @@ async fn asset(Path(file): Path<String>) -> Response {
 
 async fn map(State(ui): State<Ui>, Query(query): Query<MapQuery>, viewer: Viewer) -> Response {
     let response = ui.services.map(&viewer.tenant).await;
-    if response.services.is_empty() {
+    if response.services.is_empty() && response.verdict.problems.is_empty() {
         return send(State(ui), viewer).await;
     }
     let options = MapOptions { focus: query.focus };

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use binary_fields::{FieldError, Fields, put_bytes, put_number, put_signed, put_varint};
 use model::Exemplar;
 
 use super::registry_reader::TracedRequest;
@@ -16,6 +17,11 @@ const MINUTES: usize = 60;
 const MAX_TRACES: usize = 5;
 /// The age at which a slow trace can be replaced by a faster one, in milliseconds.
 const SLOW_TRACE_MS: i64 = 10 * 60_000;
+
+// The flags of a saved minute.
+const IS_RECORDED: u8 = 1;
+const HAS_P95: u8 = 2;
+const IS_P95_ABOVE: u8 = 4;
 
 /// The last hour of one service.
 #[derive(Debug, Default)]
@@ -151,6 +157,75 @@ impl LastHour {
             b.is_error.cmp(&a.is_error).then(within)
         });
         traces
+    }
+
+    /// Appends the minutes and the traces, for the file `activity`.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        put_signed(out, self.last_minute);
+        put_varint(out, self.minutes.len() as u64);
+        for minute in &self.minutes {
+            let Some(minute) = minute else {
+                out.push(0);
+                continue;
+            };
+            let flag = |flag, is_set| if is_set { flag } else { 0 };
+            out.push(
+                IS_RECORDED
+                    | flag(HAS_P95, minute.p95_seconds.is_some())
+                    | flag(IS_P95_ABOVE, minute.is_p95_above),
+            );
+            let rates = [minute.per_second, minute.errors_per_second];
+            out.extend(
+                rates
+                    .into_iter()
+                    .chain(minute.p95_seconds)
+                    .flat_map(f32::to_le_bytes),
+            );
+        }
+        for traces in [&self.failed, &self.slow] {
+            put_varint(out, traces.len() as u64);
+            for Trace { endpoint, exemplar } in traces {
+                put_bytes(out, endpoint.as_bytes());
+                out.extend(exemplar.trace_id);
+                put_number(out, exemplar.value);
+                put_signed(out, exemplar.timestamp_ms);
+            }
+        }
+    }
+
+    /// Reads what [`encode`](Self::encode) appended.
+    pub(super) fn decode(fields: &mut Fields<'_>) -> Result<Self, FieldError> {
+        let mut hour = Self {
+            last_minute: fields.signed()?,
+            ..Self::default()
+        };
+        for _ in 0..fields.index()? {
+            let flags = fields.byte()?;
+            if flags & IS_RECORDED == 0 {
+                hour.minutes.push_back(None);
+                continue;
+            }
+            let mut number = || fields.array().map(f32::from_le_bytes);
+            hour.minutes.push_back(Some(MinuteActivity {
+                per_second: number()?,
+                errors_per_second: number()?,
+                p95_seconds: (flags & HAS_P95 != 0).then(number).transpose()?,
+                is_p95_above: flags & IS_P95_ABOVE != 0,
+            }));
+        }
+        for traces in [&mut hour.failed, &mut hour.slow] {
+            for _ in 0..fields.index()? {
+                traces.push(Trace {
+                    endpoint: fields.text()?.into(),
+                    exemplar: Exemplar {
+                        trace_id: fields.array()?,
+                        value: fields.number()?,
+                        timestamp_ms: fields.signed()?,
+                    },
+                });
+            }
+        }
+        Ok(hour)
     }
 
     /// Returns the memory in use, in bytes.

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use api::services::NodeKind;
-use model::Exemplar;
+use model::{Exemplar, LabelSet};
 use registry::{Baseline, Increase, MetricKind, Registry, Schema, TableId};
 
 use super::report::{
@@ -27,11 +27,20 @@ type Edges = HashMap<(String, String), HashMap<String, Requests>>;
 
 /// The positions of the metrics of spans in their schema.
 #[derive(Clone, Copy)]
-struct SpanColumns {
-    calls: Option<usize>,
-    latency: Option<usize>,
+pub(super) struct SpanColumns {
+    pub(super) calls: Option<usize>,
+    pub(super) latency: Option<usize>,
     /// The number of units of the durations in a second.
-    per_second: f64,
+    pub(super) per_second: f64,
+}
+
+/// The positions of the metrics of edges in their schema.
+#[derive(Clone, Copy)]
+pub(super) struct EdgeColumns {
+    pub(super) total: Option<usize>,
+    pub(super) failed: Option<usize>,
+    pub(super) server_seconds: Option<usize>,
+    pub(super) client_seconds: Option<usize>,
 }
 
 /// A request with an exemplar, which has its trace id.
@@ -43,14 +52,24 @@ pub(super) struct TracedRequest<'a> {
     pub(super) exemplar: Exemplar,
 }
 
-fn place(schema: &Schema, suffix: &str) -> Option<usize> {
-    schema
-        .metrics()
-        .position(|metric| metric.name.ends_with(suffix))
+impl EdgeColumns {
+    pub(super) fn of(schema: &Schema) -> Self {
+        let place = |suffix| {
+            schema
+                .metrics()
+                .position(|metric| metric.name.ends_with(suffix))
+        };
+        Self {
+            total: place("_request_total"),
+            failed: place("_request_failed_total"),
+            server_seconds: place("_request_server_seconds"),
+            client_seconds: place("_request_client_seconds"),
+        }
+    }
 }
 
 impl SpanColumns {
-    fn of(schema: &Schema, names: &SpanMetricNames) -> Self {
+    pub(super) fn of(schema: &Schema, names: &SpanMetricNames) -> Self {
         let place = |name: &str| schema.metrics().position(|metric| metric.name == name);
         Self {
             calls: place(&names.calls),
@@ -65,10 +84,9 @@ impl SpanColumns {
             .calls
             .or(self.latency)
             .map_or(0.0, |place| row.count(place));
-        let is_error = row.labels.get("status_code") == Some("STATUS_CODE_ERROR");
         let mut requests = Requests {
             per_second: count,
-            errors_per_second: if is_error { count } else { 0.0 },
+            errors_per_second: if is_error(row.labels) { count } else { 0.0 },
             ..Requests::default()
         };
         if let Some(latency) = self.latency.filter(|_| count > 0.0) {
@@ -94,8 +112,13 @@ fn name_in<'a>(row: &Increase<'a>, label: &str) -> &'a str {
 
 /// Returns whether spans of a kind are requests that their service handled. Without the label
 /// `span_kind`, all spans count as such.
-fn is_served(kind: Option<&str>) -> bool {
+pub(super) fn is_served(kind: Option<&str>) -> bool {
     matches!(kind, None | Some("SPAN_KIND_SERVER" | "SPAN_KIND_CONSUMER"))
+}
+
+/// Returns whether a label set of span metrics counts failed spans.
+pub(super) fn is_error(labels: LabelSet<'_>) -> bool {
+    labels.get("status_code") == Some("STATUS_CODE_ERROR")
 }
 
 /// Returns the tables whose counts a baseline copies.
@@ -180,7 +203,7 @@ pub(super) fn traced_requests(
             visit(TracedRequest {
                 service,
                 endpoint: labels.get(&names.span_name_label).unwrap_or_default(),
-                is_error: labels.get("status_code") == Some("STATUS_CODE_ERROR"),
+                is_error: is_error(labels),
                 exemplar: Exemplar {
                     value: exemplar.value / names.unit.per_second(),
                     // A trace from the future would stay the newest one, and expire the others.
@@ -249,11 +272,7 @@ impl Reader<'_> {
     }
 
     fn read_edges(&mut self, table: &TableId) {
-        let schema = table.schema();
-        let total = place(schema, "_request_total");
-        let failed = place(schema, "_request_failed_total");
-        let server_seconds = place(schema, "_request_server_seconds");
-        let client_seconds = place(schema, "_request_client_seconds");
+        let columns = EdgeColumns::of(table.schema());
         let (registry, since, now_ms) = (self.registry, self.since, self.now_ms);
         registry.increases(table, since, now_ms, |row| {
             let (client, server) = (name_in(&row, "client"), name_in(&row, "server"));
@@ -264,8 +283,8 @@ impl Reader<'_> {
             let connection_type = row.labels.get("connection_type").unwrap_or_default();
             let count = |place: Option<usize>| place.map_or(0.0, |place| row.count(place));
             let mut requests = Requests {
-                per_second: count(total),
-                errors_per_second: count(failed),
+                per_second: count(columns.total),
+                errors_per_second: count(columns.failed),
                 ..Requests::default()
             };
             // A system without spans of its own has only the durations that its client measured.
@@ -274,9 +293,10 @@ impl Reader<'_> {
                 "virtual_node" => self.services.contains_key(client),
                 _ => false,
             };
-            let seconds = match is_measured_by_client {
-                true => client_seconds,
-                false => server_seconds,
+            let seconds = if is_measured_by_client {
+                columns.client_seconds
+            } else {
+                columns.server_seconds
             };
             if let Some(seconds) = seconds.filter(|_| requests.per_second > 0.0) {
                 add_durations(&mut requests, &row, seconds, 1.0);

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use api::problems::Verdict;
 use api::services::{NodeKind, TimeRejections};
 use overrides::{HistogramUnit, SpanMetricsConfig};
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,9 @@ pub struct ActivityReport {
     /// Spans that were rejected because of their time. Nodes of earlier versions do not send this.
     #[serde(default)]
     pub time_rejections: TimeRejections,
+    /// The problems. Nodes of earlier versions do not send them.
+    #[serde(default)]
+    pub verdict: Verdict,
     /// Details of the requested service.
     pub detail: Option<ServiceDetail>,
 }
@@ -298,6 +302,10 @@ impl ActivityReport {
         self.has_classic_histograms |= other.has_classic_histograms;
         self.has_target_info |= other.has_target_info;
         self.left_out = self.left_out.max(other.left_out);
+        // Only the home reports a verdict, but during a takeover there can be two.
+        if other.verdict.state > self.verdict.state {
+            self.verdict = other.verdict;
+        }
         let (own, others) = (&mut self.time_rejections, other.time_rejections);
         own.without_time_ms = own.without_time_ms.max(others.without_time_ms);
         if others.late_ms > own.late_ms {

@@ -1,3 +1,6 @@
+mod shop;
+mod verdicts;
+
 use api::services::NodeKind;
 use model::{Clock, Push, TenantId};
 use overrides::{Processor, Processors, TenantConfig};
@@ -82,26 +85,7 @@ impl Tenant {
             ("bank", vec![span(2, 1, SERVER, 100, &[])]),
             ("batch", vec![span(4, 9, INTERNAL, 5, &[])]),
         ];
-        let resource_spans = resources.map(|(service, spans)| ResourceSpans {
-            resource: Some(Resource {
-                attributes: key_values(&[("service.name", service)]),
-                ..Resource::default()
-            }),
-            scope_spans: vec![ScopeSpans {
-                spans,
-                ..ScopeSpans::default()
-            }],
-            ..ResourceSpans::default()
-        });
-        let request = ExportTraceServiceRequest {
-            resource_spans: resource_spans.into(),
-        };
-        let push = Push {
-            tenant: TenantId::parse("acme").unwrap(),
-            request: request.encode_to_vec().into(),
-            skip_metrics: false,
-        };
-        self.instance.push(&push).unwrap();
+        self.instance.push(&push_of(resources)).unwrap();
     }
 
     /// Calls for a minute, with a collection every 15 s.
@@ -111,6 +95,29 @@ impl Tenant {
             self.wait(15);
             self.instance.collect(CollectionKind::Regular);
         }
+    }
+}
+
+/// Returns a push with the spans of some services.
+fn push_of<const N: usize>(resources: [(&str, Vec<Span>); N]) -> Push {
+    let resource_spans = resources.map(|(service, spans)| ResourceSpans {
+        resource: Some(Resource {
+            attributes: key_values(&[("service.name", service)]),
+            ..Resource::default()
+        }),
+        scope_spans: vec![ScopeSpans {
+            spans,
+            ..ScopeSpans::default()
+        }],
+        ..ResourceSpans::default()
+    });
+    let request = ExportTraceServiceRequest {
+        resource_spans: resource_spans.into(),
+    };
+    Push {
+        tenant: TenantId::parse("acme").unwrap(),
+        request: request.encode_to_vec().into(),
+        skip_metrics: false,
     }
 }
 

@@ -53,7 +53,12 @@ impl Role<'_> {
     /// Returns the state of a home, without what [`Homes`](crate::Homes) adds to it. Pushes continue.
     pub(crate) fn state(self) -> TenantState {
         let _serial = self.0.serial.lock();
-        self.state_while_locked()
+        let mut state = self.state_while_locked();
+        // The activity can double the size of a copy. That is worth it if alerts depend on it.
+        if self.0.aggregator().tables.problems.is_some() {
+            state.activity = self.0.activity.export();
+        }
+        state
     }
 
     fn state_while_locked(self) -> TenantState {
@@ -79,7 +84,8 @@ impl Role<'_> {
     pub(crate) fn become_helper(self) -> (TenantState, u64) {
         let Self(instance) = self;
         let (_serial, _updating) = (instance.serial.lock(), instance.updating.write());
-        let state = self.state_while_locked();
+        let mut state = self.state_while_locked();
+        state.activity = instance.activity.export();
         self.start_increments();
         *instance.collector.labels.lock() = None;
         (state, self.take_uncopied_spans())
@@ -126,6 +132,8 @@ impl Role<'_> {
                 self.replace_registry(registry);
                 instance.resume(&header);
                 instance.learned_targets().import(&state.learned);
+                let (source, local_ms) = (instance.aggregator(), instance.clock.unix_millis());
+                instance.activity.import(&state.activity, &source, local_ms);
                 let labels = state.labels.clone();
                 *collector.labels.lock() =
                     labels.map(|it| it.names.into_iter().zip(it.values).collect());

@@ -28,11 +28,13 @@ pub enum Processor {
     HostInfo,
     /// Stores recent spans for queries.
     LocalBlocks,
+    /// The services where problems start, as a gauge. Needs span metrics or service graphs.
+    Problems,
 }
 
 impl Processor {
     /// All processors.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::ServiceGraphs,
         Self::SpanMetrics,
         Self::SpanMetricsLatency,
@@ -40,9 +42,10 @@ impl Processor {
         Self::SpanMetricsSize,
         Self::HostInfo,
         Self::LocalBlocks,
+        Self::Problems,
     ];
 
-    /// Returns the name in settings and labels, which is the same as in Tempo.
+    /// Returns the name in settings and labels. Processors that Tempo has, too, have its names.
     pub fn name(self) -> &'static str {
         self.into()
     }
@@ -56,7 +59,7 @@ impl Processor {
             | Self::SpanMetricsSize
             | Self::ServiceGraphs
             | Self::HostInfo => true,
-            Self::LocalBlocks => false,
+            Self::LocalBlocks | Self::Problems => false,
         }
     }
 

@@ -146,6 +146,8 @@ pub struct TenantState {
     pub ancestry: ::prost::alloc::vec::Vec<StateVersion>,
     #[prost(uint64, tag = "10")]
     pub spans: u64,
+    #[prost(bytes = "bytes", tag = "11")]
+    pub activity: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExternalLabels {

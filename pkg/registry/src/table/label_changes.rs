@@ -35,7 +35,9 @@ impl LabelChange {
         can_occur: impl Fn(LabelSet<'_>) -> bool,
     ) -> Option<SupersedingLabels> {
         slots.for_each(0..slots.len(), |slot| {
-            if slot.head.state == SlotState::Active && !can_occur(slot.labels()) {
+            // A slot whose last values are written already must not get another collection.
+            let is_ending = slot.head.updated_ms == END_SOON_MS + 1;
+            if slot.head.state == SlotState::Active && !is_ending && !can_occur(slot.labels()) {
                 slot.head.updated_ms = END_SOON_MS;
             }
         });

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use api::problems::ProblemKind;
 use api::services::{NodeKind, RequestStats, Unconnected};
 use maud::{Markup, html};
 
@@ -28,9 +29,6 @@ pub(super) fn graph(frame: &Frame, graph: &Graph<'_>, arrangement: &Arrangement)
     for (edge, route) in graph.edges.iter().zip(&arrangement.routes) {
         calls[edge.ends.0].push((edge, route));
     }
-    let (_, mut affected) = graph.failing();
-    let (_, also_slow) = graph.by_origin(|node| node.slowdown);
-    affected.extend(also_slow.iter().filter(|it| it.health != Health::Failing));
     html! {
         g #map-graph data-live data-width=(arrangement.size.width)
             data-height=(arrangement.size.height) {
@@ -41,8 +39,7 @@ pub(super) fn graph(frame: &Frame, graph: &Graph<'_>, arrangement: &Arrangement)
                 }
             }
             @for (corner, place) in order {
-                @let node = &graph.nodes[place];
-                (self::node(frame, node, corner, affected.iter().any(|other| other.id == node.id)))
+                (node(frame, &graph.nodes[place], corner))
                 @for (edge, route) in &calls[place] {
                     (self::edge(graph, edge, route, corner))
                 }
@@ -92,10 +89,10 @@ pub(super) fn legend() -> Markup {
                 li { (sample("fine", NodeKind::Queue)) "Queue" }
                 li { (sample("fine", NodeKind::External)) "Outside: sends no spans" }
                 li { (sample("lonely", NodeKind::Service)) "Without calls" }
-                li { (sample("failing", NodeKind::Service)) "✕ " (whole_percent(FAILING)) " or more fail" }
-                li { (sample("failing affected", NodeKind::Service)) "✕ It calls a failing one" }
-                li { (sample("some", NodeKind::Service)) "✕ " (whole_percent(SOME_ERRORS)) " or more fail" }
-                li { span.wait { "◷" } "At least three times slower than usual" }
+                li { (sample("failing", NodeKind::Service)) "Origin: failing, down or silent" }
+                li { (sample("fine slowed", NodeKind::Service)) "Origin: slow" }
+                li { (sample("failing affected", NodeKind::Service)) "✕ " (whole_percent(FAILING)) " or more fail" }
+                li { (sample("some", NodeKind::Service)) "✕ " (whole_percent(SOME_ERRORS)) " or more fail, or slowed by a call" }
                 li { (line("fine", "5")) "The wider, the more requests" }
                 li { span { "9/s" br; "45 ms" } "Requests, and 95 % are faster" }
                 li.needs-script { span { "← ↑ ↓ →" } "To the next service" }
@@ -104,8 +101,14 @@ pub(super) fn legend() -> Markup {
     }
 }
 
-/// Renders a node. `is_affected` means that it calls another node with the same problem.
-fn node(frame: &Frame, node: &Node<'_>, corner: Point, is_affected: bool) -> Markup {
+/// Renders a node. Only the origin of a problem is filled.
+fn node(frame: &Frame, node: &Node<'_>, corner: Point) -> Markup {
+    let health = match node.problem {
+        Some(ProblemKind::Slow) => node.health.min(Health::SomeErrors),
+        Some(_) => Health::Failing,
+        None => node.health,
+    };
+    let is_affected = node.problem.is_none() && (node.is_slowed || health == Health::Failing);
     let has_requests = node.requests.per_second > 0.0;
     // Below the lid of a cylinder.
     let drop = match node.kind {
@@ -113,8 +116,8 @@ fn node(frame: &Frame, node: &Node<'_>, corner: Point, is_affected: bool) -> Mar
         _ => 0,
     };
     html! {
-        a.node.(node.health.class()).lonely[node.unconnected.is_some()].affected[is_affected]
-            .slowed[node.slowdown.is_some()] #(node.id)
+        a.node.(health.class()).lonely[node.unconnected.is_some()].affected[is_affected]
+            .slowed[node.is_slowed] #(node.id)
             href=(frame.link("/service").with("name", node.name))
             transform={ "translate(" (corner.x) " " (corner.y) ")" } {
             title { (node_text(node)) }
@@ -123,11 +126,12 @@ fn node(frame: &Frame, node: &Node<'_>, corner: Point, is_affected: bool) -> Mar
             text.numbers x="13" y=(38 + drop) {
                 @if has_requests { (numbers(&node.requests)) } @else { (kind_text(node.kind)) }
             }
-            @match (node.health, node.slowdown) {
-                (Health::Fine | Health::SomeErrors, Some(slowdown)) => {
-                    (badge("slow", &format!("{}× slower", node.factor(slowdown))))
+            @match (node.problem, node.health) {
+                (None, Health::Fine) => {}
+                (Some(ProblemKind::Slow), _) => (badge("slow", "slow")),
+                (Some(kind @ (ProblemKind::Down | ProblemKind::Silent)), _) | (Some(kind), Health::Fine) => {
+                    (badge("errors", kind.name()))
                 }
-                (Health::Fine, None) => {}
                 _ => (badge("errors", &errors(&node.requests))),
             }
         }
@@ -278,9 +282,9 @@ fn node_text(node: &Node<'_>) -> String {
         text.push_str(": ");
         text.push_str(&requests_text(&node.requests));
     }
-    if let Some(slowdown) = node.slowdown {
+    if let Some(kind) = node.problem {
         // Writing to a string does not fail.
-        let _ = write!(text, ", {} times slower than usual", node.factor(slowdown));
+        let _ = write!(text, ", {}", kind.name());
     }
     text
 }

@@ -1,143 +1,95 @@
-//! The status line above the map: is something broken, and where does it start?
+//! The verdict above the map: is something broken, and where does it start?
 
+use api::problems::{Problem, ProblemKind, State, Verdict};
 use maud::{Markup, html};
-use telemetry::Expected as _;
 
-use super::graph::{Graph, Node};
 use super::text::shortened;
-use crate::format::{error_ratio, percent};
+use crate::elements::time_of_day;
+use crate::format::counted;
 use crate::frame::Frame;
-use crate::health::Health;
 use crate::links::Link;
 
-/// The number of problems of each kind that the line names.
+/// The number of problems, and of affected services of each, that the line names.
 const MAX_NAMED: usize = 4;
 
-/// Formats the size of a node's problem.
-type Number = fn(&Node<'_>) -> String;
-
-/// The target of the links on names.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Target<'a> {
-    /// To the node or edge on the same page.
-    Map,
-    /// To the page of the service.
-    Service(&'a Frame),
-}
-
-/// A failing service that the map does not show, because it shows only a part.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct Elsewhere {
-    pub(super) name: String,
-    pub(super) error_ratio: f64,
-}
-
-impl Target<'_> {
-    fn node(self, node: &Node<'_>) -> Link {
-        match self {
-            Self::Map => Link::to(&format!("#{}", node.id)),
-            Self::Service(frame) => frame.link("/service").with("name", node.name),
-        }
-    }
-}
-
-/// Returns the services where problems start in the whole graph.
-pub(super) fn origins(graph: &Graph<'_>) -> Vec<Elsewhere> {
-    let (failing, _) = graph.failing();
-    let origins = failing.into_iter().map(|node| Elsewhere {
-        name: node.name.to_owned(),
-        error_ratio: error_ratio(&node.requests),
-    });
-    origins.collect()
-}
-
-/// Renders the line. `elsewhere` has the problems outside of the visible part of the graph.
-pub(super) fn line(
-    frame: &Frame,
-    graph: &Graph<'_>,
-    target: Target<'_>,
-    elsewhere: &[Elsewhere],
-) -> Markup {
-    let (failing, affected) = graph.failing();
-    let calls = graph.failing_calls();
-    let (slow, also_slow) = graph.by_origin(|node| node.slowdown);
-    let (some_errors, _) = graph
-        .by_origin(|node| (node.health == Health::SomeErrors).then(|| error_ratio(&node.requests)));
-    let spreading =
-        |class: &str, title: &str, origins: &[&Node<'_>], others: &[&Node<'_>], number: Number| {
-            html! {
-                @if !origins.is_empty() || !others.is_empty() {
-                    span.problem.(class) {
-                        strong { (title) }
-                        (named(target, origins, number))
-                        @if !origins.is_empty() && !others.is_empty() { " · also affected: " }
-                        (named(target, others, number))
-                    }
-                }
-            }
-        };
-    let is_failing = !failing.is_empty() || !affected.is_empty() || !calls.is_empty();
+/// Renders the state, or the current problems. `link` returns the target of a service's name.
+pub(crate) fn line(verdict: &Verdict, link: impl Fn(&str) -> Link) -> Markup {
+    let named = |service: &str| html! { a href=(link(service)) { (name(service)) } };
     html! {
-        (spreading("bad", "✕ Failing: ", &failing, &affected, errors))
-        @if !calls.is_empty() {
-            span.problem.bad {
-                strong { "✕ Failing calls: " }
-                @for (place, (edge, client, server)) in calls.iter().take(MAX_NAMED).enumerate() {
-                    @if place > 0 { ", " }
-                    @let link = match target {
-                        Target::Map => Link::to(&format!("#{}", edge.id)),
-                        Target::Service(_) => target.node(client),
-                    };
-                    a href=(link) {
-                        bdi { (shortened(client.name, 20.0)) } " → " bdi { (shortened(server.name, 20.0)) }
+        @match verdict.state {
+            State::Problems => {}
+            State::Ok => span.good { "✓ " (verdict.state.sentence()) },
+            State::Unclear => span.wait { (verdict.state.sentence()) },
+            State::Unavailable | State::Idle | State::Learning => span.dim { (verdict.state.sentence()) },
+        }
+        @for problem in verdict.problems.iter().take(MAX_NAMED) {
+            span.problem.(if problem.kind == ProblemKind::Slow { "wait" } else { "bad" }) {
+                strong { (title(problem.kind)) ": " }
+                @if problem.service.is_empty() { (name("")) } @else { (named(&problem.service)) }
+                " since " (time_of_day(problem.since_ms))
+                span.evidence {
+                    " · " bdi { (problem.evidence) }
+                    @for (place, service) in problem.affected.iter().take(MAX_NAMED).enumerate() {
+                        @if place == 0 { " · affects " } @else { ", " }
+                        (named(service))
                     }
-                    " " (percent(error_ratio(&edge.summary.requests)))
-                }
-                @if calls.len() > MAX_NAMED { " and " (calls.len() - MAX_NAMED) " more" }
-            }
-        }
-        (spreading("wait", "◷ Slower than usual: ", &slow, &also_slow, times))
-        @if !is_failing && slow.is_empty() && also_slow.is_empty() {
-            span.good {
-                "✓ " @if elsewhere.is_empty() { "No service is failing." }
-                @else { "None of these services is failing." }
-            }
-        }
-        @if !is_failing && !some_errors.is_empty() {
-            span.problem.dim { " A few errors: " (named(target, &some_errors, errors)) }
-        }
-        @if !elsewhere.is_empty() {
-            span.problem.bad {
-                strong { "✕ Failing elsewhere: " }
-                @for (place, other) in elsewhere.iter().take(MAX_NAMED).enumerate() {
-                    @if place > 0 { ", " }
-                    a href=(frame.link("/").with("focus", &other.name)) {
-                        bdi { (shortened(&other.name, 20.0)) }
-                    }
-                    " " (percent(other.error_ratio))
+                    (more(problem.affected.len()))
                 }
             }
         }
+        (more(verdict.problems.len()))
     }
 }
 
-fn errors(node: &Node<'_>) -> String {
-    percent(error_ratio(&node.requests))
-}
-
-fn times(node: &Node<'_>) -> String {
-    let slowdown = node.slowdown.expected();
-    slowdown.map_or_else(String::new, |slowdown| {
-        format!("{}×", node.factor(slowdown))
-    })
-}
-
-fn named(target: Target<'_>, nodes: &[&Node<'_>], number: Number) -> Markup {
+/// Renders the problems of the last hour, if the line does not name them all.
+pub(super) fn last_hour(frame: &Frame, verdict: &Verdict) -> Markup {
+    let all: Vec<&Problem> = verdict.problems.iter().chain(&verdict.ended).collect();
     html! {
-        @for (place, node) in nodes.iter().take(MAX_NAMED).enumerate() {
-            @if place > 0 { ", " }
-            a href=(target.node(node)) { bdi { (shortened(node.name, 20.0)) } } " " (number(node))
+        div #map-problems data-live {
+            @if all.len() > verdict.problems.len().min(MAX_NAMED) {
+                h2 { (counted(all.len() as u64, "problem")) " in the last hour" }
+                div.scroll { table.stacked {
+                    thead { tr {
+                        @for head in ["Service", "Problem", "Start", "End", "Evidence"] { th scope="col" { (head) } }
+                    } }
+                    tbody { @for problem in all { (row(frame, problem)) } }
+                } }
+            }
         }
-        @if nodes.len() > MAX_NAMED { " and " (nodes.len() - MAX_NAMED) " more" }
     }
+}
+
+fn row(frame: &Frame, problem: &Problem) -> Markup {
+    let service = &problem.service;
+    html! {
+        tr {
+            th scope="row" {
+                @if service.is_empty() { (name(service)) }
+                @else { a href=(frame.link("/service").with("name", service)) { (name(service)) } }
+            }
+            td data-head="Problem" { (problem.kind.name()) }
+            td data-head="Start" { (time_of_day(problem.since_ms)) }
+            td data-head="End" {
+                @if let Some(until_ms) = problem.until_ms { (time_of_day(until_ms)) } @else { "ongoing" }
+            }
+            td.sentence data-head="Evidence" { bdi { (problem.evidence) } }
+        }
+    }
+}
+
+fn title(kind: ProblemKind) -> &'static str {
+    match kind {
+        ProblemKind::Failing => "✕ Failing",
+        ProblemKind::Down => "✕ Down",
+        ProblemKind::Slow => "◷ Slow",
+        ProblemKind::Silent => "✕ Silent",
+    }
+}
+
+fn name(service: &str) -> Markup {
+    html! { @if service.is_empty() { "all services" } @else { bdi { (shortened(service, 20.0)) } } }
+}
+
+fn more(all: usize) -> Markup {
+    html! { @if all > MAX_NAMED { " and " (all - MAX_NAMED) " more" } }
 }

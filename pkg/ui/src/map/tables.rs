@@ -104,7 +104,7 @@ fn last_hour(node: &Node<'_>, is_large: bool) -> Markup {
     html! {
         @if node.health == Health::Failing {
             span.errors { (sparkline(&history.errors_per_second, rate)) } "errors"
-        } @else if node.slowdown.is_some() {
+        } @else if node.is_slowed {
             (p95_sparkline(history)) "p95"
         } @else if !is_large && !history.per_second.is_empty() {
             (sparkline(&history.per_second, rate)) "requests"

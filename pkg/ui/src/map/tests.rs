@@ -1,3 +1,4 @@
+use api::problems::{Problem, ProblemKind, State};
 use api::services::{EdgeSummary, NodeKind, RequestStats, ServiceSummary};
 use api::tenants::MissingNode;
 
@@ -48,6 +49,22 @@ fn shop() -> ServicesResponse {
     }
 }
 
+fn add_problem(
+    response: &mut ServicesResponse,
+    service: &str,
+    kind: ProblemKind,
+    affected: &[&str],
+) {
+    response.verdict.state = State::Problems;
+    response.verdict.problems.push(Problem {
+        service: service.to_owned(),
+        kind,
+        evidence: format!("numbers of {service}"),
+        affected: affected.iter().map(|name| (*name).to_owned()).collect(),
+        ..Problem::default()
+    });
+}
+
 fn page_of(response: &ServicesResponse) -> String {
     page(&Frame::default(), response, &MapOptions::default())
 }
@@ -63,7 +80,7 @@ fn values<'a>(page: &'a str, attribute: &str) -> Vec<&'a str> {
 #[test]
 fn a_failing_service_is_named_above_the_map_and_marked_in_words() {
     let mut shop = shop();
-    assert!(page_of(&shop).contains("No service is failing"));
+    add_problem(&mut shop, "checkout", ProblemKind::Failing, &[]);
     shop.services[0].requests = requests(12.0, 0.34);
     shop.edges[0].requests = requests(12.0, 0.34);
     let page = page_of(&shop);
@@ -82,27 +99,30 @@ fn a_failing_service_is_named_above_the_map_and_marked_in_words() {
 fn only_the_service_where_a_slowdown_starts_is_highlighted() {
     let mut shop = shop();
     shop.services[2].requests = requests(12.0, 0.02);
-    for slow in [0, 2] {
-        shop.services[slow].history.p95_seconds = vec![Some(0.01); 30];
-    }
+    add_problem(&mut shop, "orders-db", ProblemKind::Slow, &["checkout"]);
     let page = page_of(&shop);
-    let mut classes = values(&page, "class");
+    let mut classes = values(page.split("map-legend").next().unwrap(), "class");
     classes.retain(|class| class.contains("slowed"));
     assert_eq!(classes, ["node fine affected slowed", "node some slowed"]);
 }
 
 #[test]
-fn calls_that_fail_for_one_caller_and_slow_services_are_named() {
+fn service_that_is_down_is_filled_and_its_failing_caller_is_not() {
     let mut shop = shop();
-    shop.edges[1].requests = requests(0.5, 0.5);
-    shop.services[1].history.p95_seconds = vec![Some(0.01); 30];
+    shop.services[0].requests = requests(0.0, 0.0);
+    shop.services[1].requests = requests(12.0, 1.0);
+    add_problem(&mut shop, "checkout", ProblemKind::Down, &["frontend"]);
     let page = page_of(&shop);
+    let mut classes = values(page.split("map-legend").next().unwrap(), "class");
+    classes.retain(|class| class.starts_with("node "));
+    assert_eq!(
+        classes,
+        ["node failing affected", "node failing", "node fine"]
+    );
     assert!(
-        page.contains("<bdi>checkout</bdi> → <bdi>orders-db</bdi></a> 50 %"),
+        page.contains(">down</text>") && page.contains("numbers of checkout"),
         "{page}"
     );
-    assert!(page.contains("<bdi>frontend</bdi></a> 5×"), "{page}");
-    assert!(!page.contains("No service is failing"), "{page}");
 }
 
 #[test]
@@ -138,6 +158,7 @@ fn names_are_text() {
     for name in names {
         response.services.push(service(name, NodeKind::Service));
         response.edges.push(call("frontend", name, name));
+        add_problem(&mut response, name, ProblemKind::Failing, &[name]);
     }
     let page = page_of(&response);
     assert!(
@@ -202,37 +223,59 @@ fn focus_that_finds_nothing_leads_back() {
 }
 
 #[test]
-fn some_errors_are_named_where_they_start() {
-    let mut shop = shop();
-    for service in &mut shop.services {
-        service.requests = requests(12.0, 0.02);
+fn line_is_green_only_if_all_is_known_to_be_well() {
+    for state in [
+        State::Unavailable,
+        State::Idle,
+        State::Learning,
+        State::Unclear,
+        State::Ok,
+    ] {
+        let mut shop = shop();
+        shop.verdict.state = state;
+        let page = page_of(&shop);
+        assert_eq!(page.contains('✓'), state == State::Ok, "{state:?}");
+        assert_eq!(
+            page.contains("Cannot tell"),
+            state != State::Ok,
+            "{state:?}"
+        );
     }
-    let page = page_of(&shop);
-    assert!(page.contains("No service is failing"), "{page}");
-    let start = page.find("A few errors: ").unwrap();
-    let named: String = page[start..].chars().take(200).collect();
-    assert!(
-        named.contains("orders-db") && !named.contains("checkout"),
-        "{named}"
-    );
 }
 
 #[test]
-fn part_of_the_map_says_what_fails_elsewhere() {
+fn ended_problems_are_listed_with_start_and_end() {
+    let mut shop = shop();
+    assert!(!page_of(&shop).contains("in the last hour"));
+    shop.verdict.ended.push(Problem {
+        since_ms: 60_000,
+        until_ms: Some(180_000),
+        ..Problem::default()
+    });
+    let page = page_of(&shop);
+    for text in [
+        "1 problem in the last hour",
+        "all services",
+        "00:01:00",
+        "00:03:00",
+    ] {
+        assert!(page.contains(text), "{text}: {page}");
+    }
+}
+
+#[test]
+fn part_of_the_map_links_to_a_problem_elsewhere() {
     let mut shop = shop();
     shop.services.push(service("payments", NodeKind::Service));
-    shop.services[3].requests = requests(12.0, 0.34);
-    let focus = |name: &str| {
-        let options = MapOptions {
-            focus: Some(name.to_owned()),
-        };
-        page(&Frame::default(), &shop, &options)
-    };
-    let fine = focus("orders-db");
-    assert!(fine.contains("None of these services is failing"), "{fine}");
-    let link = "Failing elsewhere: </strong><a href=\"/?focus=payments\">";
-    assert!(fine.contains(link), "{fine}");
-    assert!(!focus("payments").contains("elsewhere"));
+    add_problem(&mut shop, "payments", ProblemKind::Failing, &[]);
+    for (focus, link) in [("orders-db", "/?focus=payments"), ("payments", "#n")] {
+        let focus = Some(focus.to_owned());
+        let page = page(&Frame::default(), &shop, &MapOptions { focus });
+        assert!(
+            page.contains(&format!("Failing: </strong><a href=\"{link}")),
+            "{page}"
+        );
+    }
 }
 
 /// Services and calls that differ for each seed, with cycles, loops, repeated calls, services without

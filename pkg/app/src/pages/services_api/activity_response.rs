@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use api::problems::State;
 use api::services::{
     AboveHighestBound, EdgeSummary, EndpointSummary, InstanceSummary, NodeKind, PromqlQuery,
     RequestHistory, RequestStats, ServiceResponse, ServiceSummary, ServicesResponse,
@@ -28,7 +29,11 @@ pub(super) fn services(
     missing: Vec<MissingNode>,
 ) -> ServicesResponse {
     let has_spans = report.is_some();
-    let report = report.unwrap_or_default();
+    let mut report = report.unwrap_or_default();
+    let mut verdict = std::mem::take(&mut report.verdict);
+    if !has_spans && missing.is_empty() {
+        verdict.state = State::Idle;
+    }
     let context = Context::of(&report);
     let services = report.services.iter();
     ServicesResponse {
@@ -36,6 +41,7 @@ pub(super) fn services(
         until_ms: has_spans.then_some(report.until_ms),
         period_seconds: report.period_seconds,
         has_spans,
+        verdict,
         time_rejections: recent_rejections(&report),
         services: services.map(|service| context.summarize(service)).collect(),
         edges: edges(report.edges.iter()),

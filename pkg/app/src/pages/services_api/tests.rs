@@ -136,6 +136,8 @@ async fn request_without_a_tenant_is_rejected_with_several_tenants() {
         trace_url: String::new(),
     };
     for (path, want) in [
+        ("/api/v1/problems", 401),
+        ("/api/v1/problems?tenant=acme", 200),
         ("/api/v1/service-map", 401),
         ("/api/v1/service-map?tenant=acme", 200),
         ("/api/v1/service?name=shop&tenant=acme", 404),

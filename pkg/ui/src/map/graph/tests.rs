@@ -26,34 +26,6 @@ fn service(name: &str, errors: f64) -> ServiceSummary {
     }
 }
 
-fn names(nodes: &[&Node<'_>]) -> Vec<String> {
-    nodes.iter().map(|node| node.name.to_owned()).collect()
-}
-
-#[test]
-fn a_problem_starts_at_the_service_that_calls_no_other_failing_one() {
-    let response = ServicesResponse {
-        services: vec![
-            service("api", 0.2),
-            service("bank", 0.5),
-            service("cart", 0.0),
-            service("mail", 0.6),
-        ],
-        edges: vec![
-            call("api", "bank", 0.5),
-            call("bank", "cart", 0.0),
-            // Calls to itself are no other service.
-            call("bank", "bank", 0.5),
-        ],
-        period_seconds: 60.0,
-        ..ServicesResponse::default()
-    };
-    let graph = Graph::of(&response);
-    let (origins, others) = graph.failing();
-    assert_eq!(names(&origins), ["mail", "bank"]);
-    assert_eq!(names(&others), ["api"]);
-}
-
 #[test]
 fn focus_keeps_a_service_and_its_neighbors() {
     let response = ServicesResponse {
@@ -88,39 +60,5 @@ fn focus_keeps_a_service_and_its_neighbors() {
             assert_eq!(graph.nodes[edge.ends.0].name, edge.summary.client);
             assert_eq!(graph.nodes[edge.ends.1].name, edge.summary.server);
         }
-    }
-}
-
-#[test]
-fn a_service_is_slow_compared_to_its_last_hour() {
-    let with_history = |values: Vec<Option<f64>>| {
-        let mut service = service("db", 0.0);
-        service.history.p95_seconds = values;
-        Node::of(&service, 60.0).slowdown
-    };
-    assert_eq!(
-        with_history(vec![Some(0.05); 20]).map(f64::round),
-        Some(6.0)
-    );
-    assert_eq!(with_history(vec![Some(0.15); 20]), None);
-    // Too little to know what is usual.
-    assert_eq!(with_history(vec![Some(0.05); 1]), None);
-    assert_eq!(with_history(vec![Some(0.0); 20]), None);
-    // A few requests, of which one may take long.
-    let mut quiet = service("db", 0.0);
-    quiet.history.p95_seconds = vec![Some(0.05); 20];
-    assert_eq!(Node::of(&quiet, 10.0).slowdown, None);
-}
-
-#[test]
-fn the_cause_of_most_errors_is_the_origin_although_it_is_below_the_threshold() {
-    for (errors_of_api, origin) in [(0.07, "bank"), (0.5, "api")] {
-        let response = ServicesResponse {
-            services: vec![service("api", errors_of_api), service("bank", 0.045)],
-            edges: vec![call("api", "bank", 0.045)],
-            period_seconds: 600.0,
-            ..ServicesResponse::default()
-        };
-        assert_eq!(names(&Graph::of(&response).failing().0), [origin]);
     }
 }

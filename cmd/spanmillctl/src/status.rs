@@ -1,0 +1,120 @@
+//! `spanmillctl status`: prints the verdict on a tenant's services.
+
+use std::fmt::Write as _;
+use std::process::ExitCode;
+
+use anyhow::bail;
+use api::problems::{Problem, ProblemsResponse, State};
+
+use crate::api_client::{ApiClient, UnknownPath, parse, pretty};
+use crate::text_table::{missing, printable, time};
+
+/// The exit code if there is no verdict to read.
+pub(crate) const FAILURE: u8 = 2;
+
+const PROBLEMS: &str = "/api/v1/problems";
+
+/// Names the services that fail, are down, slow or silent
+///
+/// Only the service where a problem starts is named. The exit code is 1 if there is a problem, 2 if
+/// the verdict cannot be read, and otherwise 0, also while spanmill cannot tell yet.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Spanmill's HTTP API
+    #[arg(long, default_value = "http://127.0.0.1:3200")]
+    url: String,
+
+    /// The tenant, if there are several
+    #[arg(long)]
+    tenant: Option<String>,
+
+    /// Print spanmill's answer as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the command, and returns the text to print and the exit code.
+pub(crate) async fn run(args: &Args) -> anyhow::Result<(String, ExitCode)> {
+    let client = ApiClient::new(&args.url, args.tenant.as_deref())?;
+    let body = match client.get(PROBLEMS).await {
+        Err(error) if error.is::<UnknownPath>() => bail!(
+            "{} has no {PROBLEMS}. The server may be older than this command. If the URL ends with \
+             the server's http_api_prefix, leave that out",
+            args.url
+        ),
+        body => body?,
+    };
+    let response: ProblemsResponse = parse(&body, &args.url, PROBLEMS)?;
+    let code = match response.verdict.state {
+        State::Problems => 1,
+        State::Unavailable => FAILURE,
+        State::Idle | State::Learning | State::Unclear | State::Ok => 0,
+    };
+    let text = if args.json {
+        pretty(&body)?
+    } else {
+        text(&response)
+    };
+    Ok((text, code.into()))
+}
+
+fn text(response: &ProblemsResponse) -> String {
+    let verdict = &response.verdict;
+    let mut text: String = verdict.problems.iter().map(describe).collect();
+    if verdict.problems.is_empty() {
+        let _ = writeln!(text, "{}", verdict.state.sentence());
+    }
+    if !verdict.ended.is_empty() {
+        text.push_str("\nEnded in the last hour:\n");
+        text.extend(verdict.ended.iter().map(describe));
+    }
+    missing(&mut text, &response.missing);
+    text
+}
+
+fn describe(problem: &Problem) -> String {
+    let service = if problem.service.is_empty() {
+        "all services"
+    } else {
+        &problem.service
+    };
+    let since = time(Some(problem.since_ms));
+    let period = match problem.until_ms {
+        Some(_) => format!("from {since} to {}", time(problem.until_ms)),
+        None => format!("since {since}"),
+    };
+    let (service, evidence) = (printable(service), printable(&problem.evidence));
+    let mut text = format!(
+        "{service}: {} {period}\n  {evidence}\n",
+        problem.kind.name()
+    );
+    if !problem.affected.is_empty() {
+        let _ = writeln!(
+            text,
+            "  affects {}",
+            printable(&problem.affected.join(", "))
+        );
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn current_and_ended_problems_are_listed_without_control_characters() {
+        let body = r#"{"tenant": "acme", "state": "problems",
+            "problems": [{"service": "pay\u001b", "kind": "down", "since_ms": 120000, "evidence": "a\nb", "affected": ["cart", "web"]}],
+            "ended": [{"service": "", "kind": "silent", "since_ms": 0, "until_ms": 60000, "evidence": "no spans", "affected": []}]}"#;
+        let want = r"pay\u{1b}: down since 1970-01-01T00:02:00Z
+  a\nb
+  affects cart, web
+
+Ended in the last hour:
+all services: silent from 1970-01-01T00:00:00Z to 1970-01-01T00:01:00Z
+  no spans
+";
+        assert_eq!(text(&serde_json::from_str(body).unwrap()), want);
+    }
+}

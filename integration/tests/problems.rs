@@ -1,0 +1,86 @@
+//! The JSON API, the start page, `spanmillctl status` and the gauge have the same verdict, also after a restart.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+use spanmill_integration::binaries::binary;
+use spanmill_integration::http::{client, text_of};
+use spanmill_integration::spanmill::SINGLE_TENANT;
+use spanmill_integration::traces::{Traces, post};
+use spanmill_integration::{Spanmill, eventually};
+use tokio::process::Command;
+
+pub(crate) const PROBLEMS: &str = "/api/v1/problems";
+
+/// Returns the start of the first problem, which must be that `payments` fails.
+pub(crate) async fn failing_since(url: &str) -> anyhow::Result<i64> {
+    let verdict: Value = serde_json::from_str(&text_of(client().get(url)).await?)?;
+    let field = |name| {
+        verdict
+            .pointer(&format!("/problems/0/{name}"))
+            .with_context(|| verdict.to_string())
+    };
+    ensure!(
+        field("service")? == "payments" && field("kind")? == "failing",
+        "{verdict}"
+    );
+    field("since_ms")?.as_i64().context("no time")
+}
+
+/// Sends failing requests of `payments` until the verdict names it, and returns the start of the problem.
+pub(crate) async fn fail_until_named(otlp_url: &str, url: &str) -> anyhow::Result<i64> {
+    let traces = AtomicU64::new(1);
+    eventually("the problem", || async {
+        let first = traces.fetch_add(10, Ordering::Relaxed);
+        let traces =
+            Traces::of_service("payments").spans("pay", 10, Duration::from_millis(5), first);
+        post(otlp_url, &traces.with_errors(8).request(), None)
+            .await?
+            .accepted()?;
+        failing_since(url).await
+    })
+    .await
+}
+
+async fn check_status(url: &str, code: i32, start: &str) -> anyhow::Result<()> {
+    let mut status = Command::new(binary("spanmillctl")?);
+    let output = status.args(["status", "--url", url]).output().await?;
+    ensure!(
+        output.status.code() == Some(code) && output.stdout.starts_with(start.as_bytes()),
+        "{output:?}"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn failing_service_is_named_everywhere_and_after_a_restart() -> anyhow::Result<()> {
+    let config =
+        "overrides: {defaults: {metrics_generator: {processors: [span-metrics, problems]}}}";
+    let spanmill = Spanmill::builder().config(config).start().await?;
+    check_status(&spanmill.api(""), 0, "Cannot tell: no spans").await?;
+    check_status(&spanmill.api("/elsewhere"), 2, "").await?;
+    let since_ms = fail_until_named(&spanmill.otlp_http(), &spanmill.api(PROBLEMS)).await?;
+
+    let (spanmill, _) = spanmill.restart().await?;
+    ensure!(failing_since(&spanmill.api(PROBLEMS)).await? == since_ms);
+    check_status(&spanmill.api(""), 1, "payments: failing since ").await?;
+    let page = text_of(client().get(spanmill.api("/"))).await?;
+    ensure!(
+        page.contains("✕ Failing: ") && page.contains("80 % of "),
+        "{page}"
+    );
+    eventually("the gauge", || async {
+        let series = spanmill.generated(SINGLE_TENANT).await?;
+        ensure!(
+            series.sum(
+                "traces_problem",
+                &[("service", "payments"), ("kind", "failing")]
+            ) == 1.0
+        );
+        Ok(())
+    })
+    .await?;
+    spanmill.stop().await.map(drop)
+}
