@@ -81,7 +81,10 @@ impl Shop {
         request: &ExportTraceServiceRequest,
         spans: u64,
     ) -> anyhow::Result<()> {
-        self.sent.push((tenant, spans));
+        match self.sent.iter_mut().find(|(known, _)| *known == tenant) {
+            Some((_, sent)) => *sent += spans,
+            None => self.sent.push((tenant, spans)),
+        }
         let response = post(&self.spanmill.otlp_http(), request, Some(tenant)).await?;
         response.accepted().map(drop)
     }

@@ -69,6 +69,7 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
             ".spanmill.v1.Increments.learned",
             ".spanmill.v1.HomeAnswer.learned",
             ".spanmill.v1.TenantState.learned",
+            ".spanmill.v1.TenantState.activity",
         ])
         .out_dir(out)
         .include_file("messages.rs")
