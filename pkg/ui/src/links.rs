@@ -2,6 +2,10 @@
 
 use std::fmt::Write as _;
 
+use api::problems::Problem;
+
+use crate::frame::{Frame, SpanAccess};
+
 /// A path with query parameters.
 #[derive(Clone, Debug)]
 pub struct Link(String);
@@ -35,6 +39,18 @@ impl Link {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// Returns the link to the causes of a problem; `None` if the viewer may not read spans.
+pub(crate) fn why(frame: &Frame, problem: &Problem) -> Option<Link> {
+    let until_ms = problem.until_ms.map(|until_ms| until_ms.to_string());
+    let link = frame
+        .link("/why")
+        .with("service", &problem.service)
+        .with("kind", problem.kind.name())
+        .with("since_ms", &problem.since_ms.to_string())
+        .with_some("until_ms", until_ms.as_deref());
+    (frame.spans != SpanAccess::Denied).then_some(link)
 }
 
 /// Percent-encodes every byte that has a meaning in a URL or a shell.

@@ -61,7 +61,7 @@ pub fn page(frame: &Frame, response: &ServicesResponse, options: &MapOptions) ->
         }
         (partial_notice(&response.missing))
         div #map-notices data-live { (notices(frame, response, &graph)) }
-        p.map-state #map-state data-live { (problems::line(&response.verdict, link)) }
+        p.map-state #map-state data-live { (problems::line(frame, &response.verdict, link)) }
         @if graph.nodes.is_empty() {
             (nothing(frame, response, focused))
         } @else {

@@ -68,7 +68,7 @@ fn summary(frame: &Frame, response: &ServicesResponse) -> Markup {
             }
             "."
         }
-        p.map-state { (map::problems::line(&response.verdict, link)) }
+        p.map-state { (map::problems::line(frame, &response.verdict, link)) }
     }
 }
 

@@ -7,13 +7,13 @@ use super::text::shortened;
 use crate::elements::time_of_day;
 use crate::format::counted;
 use crate::frame::Frame;
-use crate::links::Link;
+use crate::links::{self, Link};
 
 /// The number of problems, and of affected services of each, that the line names.
 const MAX_NAMED: usize = 4;
 
 /// Renders the state, or the current problems. `link` returns the target of a service's name.
-pub(crate) fn line(verdict: &Verdict, link: impl Fn(&str) -> Link) -> Markup {
+pub(crate) fn line(frame: &Frame, verdict: &Verdict, link: impl Fn(&str) -> Link) -> Markup {
     let named = |service: &str| html! { a href=(link(service)) { (name(service)) } };
     html! {
         @match verdict.state {
@@ -26,7 +26,7 @@ pub(crate) fn line(verdict: &Verdict, link: impl Fn(&str) -> Link) -> Markup {
             span.problem.(if problem.kind == ProblemKind::Slow { "wait" } else { "bad" }) {
                 strong { (title(problem.kind)) ": " }
                 @if problem.service.is_empty() { (name("")) } @else { (named(&problem.service)) }
-                " since " (time_of_day(problem.since_ms))
+                " since " (time_of_day(problem.since_ms)) (why(frame, problem))
                 span.evidence {
                     " · " bdi { (problem.evidence) }
                     @for (place, service) in problem.affected.iter().take(MAX_NAMED).enumerate() {
@@ -67,7 +67,7 @@ fn row(frame: &Frame, problem: &Problem) -> Markup {
                 @if service.is_empty() { (name(service)) }
                 @else { a href=(frame.link("/service").with("name", service)) { (name(service)) } }
             }
-            td data-head="Problem" { (problem.kind.name()) }
+            td data-head="Problem" { (problem.kind.name()) (why(frame, problem)) }
             td data-head="Start" { (time_of_day(problem.since_ms)) }
             td data-head="End" {
                 @if let Some(until_ms) = problem.until_ms { (time_of_day(until_ms)) } @else { "ongoing" }
@@ -75,6 +75,10 @@ fn row(frame: &Frame, problem: &Problem) -> Markup {
             td.sentence data-head="Evidence" { bdi { (problem.evidence) } }
         }
     }
+}
+
+fn why(frame: &Frame, problem: &Problem) -> Markup {
+    html! { @if let Some(link) = links::why(frame, problem) { " · " a.why href=(link) { "Why?" } } }
 }
 
 fn title(kind: ProblemKind) -> &'static str {
