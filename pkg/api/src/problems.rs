@@ -92,7 +92,7 @@ impl State {
                 "Cannot tell yet: learning what is usual takes two and a half minutes of spans."
             }
             Self::Unclear => {
-                "Cannot tell yet: some requests fail or are slow, but the origin is not clear."
+                "Cannot tell yet: requests fail, are slow or have stopped, but the origin is not clear."
             }
             Self::Ok => "No problems: errors and durations are as usual.",
             Self::Problems => "There are problems.",

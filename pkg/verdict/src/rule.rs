@@ -94,13 +94,13 @@ fn origins(graph: &Graph<'_>, input: &Input<'_>) -> (State, Vec<Problem>) {
     let slow = blame::suspects(graph, Symptom::Delay, input);
     let mut problems = Vec::new();
     for suspect in failing.iter().filter(|suspect| suspect.is_origin) {
-        if !times_out_for_others(suspect.node, &slow) {
+        if !times_out_for_others(suspect, &slow) {
             let kind = if is_down(suspect.node, input) {
                 ProblemKind::Down
             } else {
                 ProblemKind::Failing
             };
-            problems.push(problem(suspect, kind, graph, input));
+            problems.extend(problem(suspect, kind, graph, input));
         }
     }
     problems.extend(silence::of_services(graph, input));
@@ -108,13 +108,14 @@ fn origins(graph: &Graph<'_>, input: &Input<'_>) -> (State, Vec<Problem>) {
         // Retries, back-off and fallbacks after a failed call take time that no single call shows.
         let mut calls = suspect.node.outgoing.iter();
         if !calls.any(|call| call.mostly_fails_anew()) {
-            problems.push(problem(suspect, ProblemKind::Slow, graph, input));
+            problems.extend(problem(suspect, ProblemKind::Slow, graph, input));
         }
     }
-    let has_learned = |history: &History| history.usual.seconds >= LEARNING_SECONDS;
+    // The other half is in the recent intervals, and becomes usual before a problem that starts now shows.
+    let has_learned = |history: &History| history.usual.seconds >= LEARNING_SECONDS / 2.0;
     let state = if input.windows.earlier.is_empty() || !input.histories.values().any(has_learned) {
         State::Learning
-    } else if failing.is_empty() && slow.is_empty() {
+    } else if failing.is_empty() && slow.is_empty() && !silence::may_begin(graph, input) {
         State::Ok
     } else {
         State::Unclear
@@ -122,18 +123,14 @@ fn origins(graph: &Graph<'_>, input: &Input<'_>) -> (State, Vec<Problem>) {
     (state, problems)
 }
 
-/// Returns whether only the callers of a service see failures, while it waits for a slow call of its own.
-fn times_out_for_others(node: &Node<'_>, slow: &[Suspect<'_>]) -> bool {
+/// Returns whether only the callers of a service see its failures, while it waits for a slow call of its own.
+fn times_out_for_others(failing: &Suspect<'_>, slow: &[Suspect<'_>]) -> bool {
+    let node = failing.node;
     let waits = |suspect: &Suspect<'_>| suspect.node.name == node.name && !suspect.is_origin;
-    slow.iter().any(waits)
-        && node
-            .outgoing
-            .iter()
-            .any(|call| call.is_unusual(Symptom::Delay))
-        && !node
-            .handled
-            .iter()
-            .any(|signal| signal.is_unusual(Symptom::Failures))
+    let mut calls = node.outgoing.iter();
+    !failing.shows_in_own_spans
+        && slow.iter().any(waits)
+        && calls.any(|call| call.is_unusual(Symptom::Delay))
 }
 
 /// Returns whether a failing service handles no calls. That is unknown for an external system, because
@@ -160,12 +157,13 @@ fn is_down(node: &Node<'_>, input: &Input<'_>) -> bool {
     lost > DOWN_SHARE * calls
 }
 
+/// Describes the problem of an origin. Returns `None` for the last traces of another service's problem.
 fn problem(
     suspect: &Suspect<'_>,
     kind: ProblemKind,
     graph: &Graph<'_>,
     input: &Input<'_>,
-) -> Problem {
+) -> Option<Problem> {
     let Suspect {
         node,
         signal,
@@ -176,20 +174,28 @@ fn problem(
     let recent = &signal.history.recent;
     let worst = recent.iter().map(excess).fold(0.0, f32::max);
     let is_bad = |counts| excess(counts) >= worst / 4.0;
+    let is_fading = excess(&signal.latest) < worst / 4.0;
+    // The spans of a service that hung arrive long after its callers have given up.
+    let has_hung =
+        symptom == Symptom::Delay && node.incoming.iter().any(|call| call.mostly_failed());
     // A problem that fades out of the window keeps its description, for the list of ended ones.
     if let Some(known) = input.known(node.name)
-        && excess(&signal.latest) < worst / 4.0
+        && (is_fading || has_hung && known.kind != kind)
     {
-        return known.clone();
+        return Some(known.clone());
+    }
+    let mut affected = input.known.iter().flat_map(|known| &known.affected);
+    if is_fading && affected.any(|service| service == node.name) {
+        return None;
     }
     let first_bad = recent.iter().rposition(is_bad).unwrap_or(0);
     let reached = graph.with_callers(node.name, |call| call.is_raised(symptom));
-    Problem {
+    Some(Problem {
         service: node.name.to_owned(),
         kind,
         since_ms: input.timeline.start_of_last(first_bad + 1),
         until_ms: None,
         evidence: evidence::of_symptom(signal, symptom),
         affected: reached.into_iter().skip(1).take(MAX_AFFECTED).collect(),
-    }
+    })
 }

@@ -54,8 +54,9 @@ fn run(detector: &mut Detector, seconds: u32, counts: Counts) -> State {
 
 fn learned() -> Detector {
     let mut detector = Detector::default();
-    assert_eq!(run(&mut detector, 135, healthy()), State::Learning);
+    assert_eq!(run(&mut detector, 120, healthy()), State::Learning);
     assert_eq!(run(&mut detector, 15, healthy()), State::Ok);
+    run(&mut detector, 15, healthy());
     detector
 }
 
@@ -109,6 +110,13 @@ fn one_stall_is_no_problem() {
     run(&mut detector, 15, counts(100.0, 0.0, 5.0));
     assert_eq!(run(&mut detector, 120, healthy()), State::Ok);
     assert_eq!(detector.verdict.ended, []);
+}
+
+#[test]
+fn verdict_is_not_green_while_silence_begins() {
+    let mut detector = learned();
+    assert_eq!(run(&mut detector, 15, Counts::default()), State::Unclear);
+    assert_eq!(run(&mut detector, 45, Counts::default()), State::Problems);
 }
 
 #[test]

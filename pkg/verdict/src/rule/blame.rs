@@ -21,6 +21,8 @@ pub(super) struct Suspect<'a> {
     /// The signal that shows it best.
     pub(super) signal: &'a Signal<'a>,
     pub(super) is_origin: bool,
+    /// Whether its own spans have an excess that its calls do not explain.
+    pub(super) shows_in_own_spans: bool,
     blame: f32,
 }
 
@@ -36,6 +38,8 @@ struct Attribution<'a> {
 struct Balance {
     /// What its requests have, without the time in the network.
     handled: f32,
+    /// The part of `handled` that its own spans show.
+    own: f32,
     /// What its calls have.
     called: f32,
     /// What it loses in the network, or in a server without spans.
@@ -127,7 +131,8 @@ impl<'a> Attribution<'a> {
         let earlier = self.balance(node, |signal| signal.earlier);
         let handled = now.handled.min(earlier.handled);
         let network = now.network.min(earlier.network);
-        let blame = (handled - now.called.max(earlier.called)).max(0.0) + network;
+        let called = now.called.max(earlier.called);
+        let blame = (handled - called).max(0.0) + network;
         let total = self.excess(signal).max(now.handled);
         let is_known = input.known(node.name).is_some_and(|known| {
             (known.kind == ProblemKind::Slow) == (self.symptom == Symptom::Delay)
@@ -139,6 +144,7 @@ impl<'a> Attribution<'a> {
             symptom: self.symptom,
             signal,
             is_origin: !node.name.is_empty() && (stays || blame > CAUSE_SHARE * total),
+            shows_in_own_spans: now.own.min(earlier.own) - called > CAUSE_SHARE * total,
             blame,
         }
     }
@@ -156,9 +162,10 @@ impl<'a> Attribution<'a> {
                 .iter()
                 .filter(|signal| !signal.source.detail().is_empty());
             let named: f32 = named.filter(is_raised).map(excess).sum();
-            let handled = named.max(all).max(incoming.map(excess).sum());
+            let own = named.max(all);
             return Balance {
-                handled,
+                handled: own.max(incoming.map(excess).sum()),
+                own,
                 called,
                 network: 0.0,
             };
@@ -177,13 +184,14 @@ impl<'a> Attribution<'a> {
             )
         };
         let is_callers = |call: &&&Signal<'_>| self.delayed_by_caller.contains(call.source);
-        let own = incoming
+        let delayed = incoming
             .filter(|call| !is_callers(call))
             .chain(node.outgoing.iter().filter(is_callers));
         Balance {
             handled,
+            own: handled,
             called,
-            network: own.map(|call| gap(call, &window(call))).sum(),
+            network: delayed.map(|call| gap(call, &window(call))).sum(),
         }
     }
 }

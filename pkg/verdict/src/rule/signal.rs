@@ -186,8 +186,13 @@ impl<'a> Signal<'a> {
 
     /// Returns whether most requests of a recent interval failed, although they usually succeed.
     pub(super) fn mostly_fails_anew(&self) -> bool {
+        self.is_raised(Symptom::Failures) && self.mostly_failed()
+    }
+
+    /// Returns whether most requests of a recent interval failed.
+    pub(super) fn mostly_failed(&self) -> bool {
         let mostly_fail = |counts: &Counts| counts.failed > counts.requests / 2.0;
-        self.is_raised(Symptom::Failures) && self.history.recent.iter().any(mostly_fail)
+        self.history.recent.iter().any(mostly_fail)
     }
 
     fn change(&self, symptom: Symptom) -> Change {

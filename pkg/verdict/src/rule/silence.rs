@@ -21,6 +21,12 @@ pub(super) fn of_tenant(graph: &Graph<'_>, input: &Input<'_>) -> Option<Problem>
     have_stopped(signs, input).then(|| problem("", "spans", signs, input))
 }
 
+/// Returns whether the steady spans of a tenant have just stopped. It is too early to call that a problem.
+pub(super) fn may_begin(graph: &Graph<'_>, input: &Input<'_>) -> bool {
+    let mut signs = graph.vital_signs.iter();
+    !graph.has_spans(|signal| signal.latest) && signs.any(|signal| is_steady(signal, input))
+}
+
 /// Returns the problems of silent services.
 pub(super) fn of_services(graph: &Graph<'_>, input: &Input<'_>) -> Vec<Problem> {
     // When all spans stop or return, the services do so one after the other.
@@ -37,24 +43,37 @@ pub(super) fn of_services(graph: &Graph<'_>, input: &Input<'_>) -> Vec<Problem> 
 fn of_consumer(node: &Node<'_>, graph: &Graph<'_>, input: &Input<'_>) -> Option<Problem> {
     let is_consumed = |call: &&Signal<'_>| is_message(call) && call.has_server();
     let consumed: Vec<_> = node.incoming.iter().copied().filter(is_consumed).collect();
-    let is_still_sent = |messages: &&Signal<'_>| {
-        graph
-            .nodes
-            .get(messages.source.detail())
-            .is_some_and(|sender| {
-                let is_queue =
-                    sender.spans.is_none() && sender.incoming.iter().all(|call| is_message(call));
-                let sent = if is_queue {
-                    &sender.incoming
-                } else {
-                    &sender.messages
-                };
-                // The producers of a queue may send no spans.
-                sent.is_empty() || continues(sent, expected(messages, input))
-            })
-    };
-    (have_stopped(&consumed, input) && consumed.iter().any(is_still_sent))
+    let is_sent = |messages: &&Signal<'_>| are_still_sent(messages, graph, input);
+    // Its unconsumed messages soon become usual, so only their start is evidence.
+    let known = input.known(node.name);
+    let is_known = known.is_some_and(|known| known.kind == ProblemKind::Silent);
+    (have_stopped(&consumed, input) && (is_known || consumed.iter().any(is_sent)))
         .then(|| problem(node.name, "consumed messages", &consumed, input))
+}
+
+/// Returns whether the sender of some messages still sends them. Edges do not name their queue, so this is
+/// concluded from its other messages.
+fn are_still_sent(messages: &Signal<'_>, graph: &Graph<'_>, input: &Input<'_>) -> bool {
+    let Some(sender) = graph.nodes.get(messages.source.detail()) else {
+        return false;
+    };
+    let usual = expected(messages, input);
+    if sender.spans.is_none() && sender.incoming.iter().all(|call| is_message(call)) {
+        // The sender is a queue, whose producers may send no spans.
+        return sender.incoming.is_empty() || continues(&sender.incoming, usual);
+    }
+    let path = graph.with_callers(sender.name, |_| true);
+    let path = path
+        .iter()
+        .filter_map(|name| graph.nodes.get(name.as_str()));
+    let mut signals = path.flat_map(|node| node.handled.iter().chain(&node.outgoing));
+    if !signals.any(|signal| signal.mostly_fails_anew()) {
+        return continues(&sender.messages, usual);
+    }
+    // Requests may fail before they send this message. Then only more unconsumed messages are evidence.
+    let unconsumed = sender.messages.iter().filter(|sent| !sent.has_server());
+    let more = unconsumed.map(|sent| (throughout(sent) - expected(sent, input)).max(0.0));
+    is_demand(more.sum(), usual)
 }
 
 /// Finds a service without spans, unless its callers have stopped calling it.
@@ -83,25 +102,32 @@ fn expected(signal: &Signal<'_>, input: &Input<'_>) -> f32 {
     usual_rate(signal) * input.timeline.seconds(input.windows.now.clone())
 }
 
+fn is_steady(signal: &Signal<'_>, input: &Input<'_>) -> bool {
+    let usual = &signal.history.usual;
+    usual.seconds >= LEARNING_SECONDS
+        && usual.busy_seconds >= STEADY_SHARE * usual.seconds
+        && expected(signal, input) >= MIN_MISSING * input.weight
+}
+
 fn have_stopped(signals: &[&Signal<'_>], input: &Input<'_>) -> bool {
-    let is_steady = |signal: &&Signal<'_>| {
-        let usual = &signal.history.usual;
-        usual.seconds >= LEARNING_SECONDS
-            && usual.busy_seconds >= STEADY_SHARE * usual.seconds
-            && expected(signal, input) >= MIN_MISSING * input.weight
-    };
     // After a long pause, the window is shorter than a minute at first.
     input.windows.now.end < input.timeline.0.len()
         && signals.iter().all(|signal| signal.now.requests == 0.0)
-        && signals.iter().any(is_steady)
+        && signals.iter().any(|signal| is_steady(signal, input))
 }
 
 /// Returns whether requests were sent throughout the silence, compared to their usual number.
 fn continues(signals: &[&Signal<'_>], usual: f32) -> bool {
-    let sent = signals
-        .iter()
-        .map(|signal| signal.now.requests.min(signal.earlier.requests));
-    sent.sum::<f32>() > (DEMAND_SHARE * usual).max(DEMAND_SHARE * MIN_MISSING)
+    is_demand(signals.iter().copied().map(throughout).sum(), usual)
+}
+
+/// Returns the number of requests that both windows have at least.
+fn throughout(signal: &Signal<'_>) -> f32 {
+    signal.now.requests.min(signal.earlier.requests)
+}
+
+fn is_demand(sent: f32, usual: f32) -> bool {
+    sent > DEMAND_SHARE * usual.max(MIN_MISSING)
 }
 
 fn problem(service: &str, what: &str, signals: &[&Signal<'_>], input: &Input<'_>) -> Problem {

@@ -30,7 +30,7 @@ fn work(node: &str) -> (f64, &'static [&'static str]) {
     match node {
         "catalog" => (0.008, &[DATABASE; 4]),
         "cart" => (0.004, &[CACHE]),
-        "checkout" => (0.02, &["cart", "tax", "payments", "mailer"]),
+        "checkout" => (0.02, &["audit", "cart", "tax", "payments", "mailer"]),
         "payments" => (0.015, &[BANK]),
         "mailer" => (0.03, &["templates"]),
         BANK => (0.08, &[]),
@@ -230,14 +230,14 @@ impl Shop {
             self.faults.contains(&Fault::Deploy(server)) && self.second.is_multiple_of(20);
         let is_down = self.faults.contains(&Fault::Down(server))
             || is_restarting && self.random.random_bool(0.25);
-        if server == "mailer" {
+        if let "audit" | "mailer" = server {
             let queue = [
                 ("messaging.system", "kafka"),
-                ("messaging.destination.name", "orders"),
+                ("messaging.destination.name", server),
             ];
-            let span = self.span("send orders", PRODUCER, parent, &queue);
+            let span = self.span("send", PRODUCER, parent, &queue);
             if !is_down {
-                let consumer = self.span("process orders", CONSUMER, &span.span_id, &queue);
+                let consumer = self.span("process", CONSUMER, &span.span_id, &queue);
                 self.handle(server, consumer, work(server).1, start + 0.05);
             }
             return self.export(client, span, start, (start + 0.002, false));

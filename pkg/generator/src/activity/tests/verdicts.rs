@@ -239,6 +239,16 @@ fn two_incidents_at_once_are_both_named() {
             &[("tax", "failing"), ("payments", "failing")],
         ),
         (
+            "consumer of a failing producer",
+            &[Down("audit"), Errors("tax", 0.7)],
+            &[("audit", "silent"), ("tax", "failing")],
+        ),
+        (
+            "timeouts above a slow call that fails",
+            &[Slow(DATABASE, 1.0, 1.5), Errors(DATABASE, 0.1)],
+            &[(DATABASE, "failing")],
+        ),
+        (
             "in a chain",
             &[Slow("checkout", 1.0, 0.8), Slow(BANK, 1.0, 0.5)],
             &[("checkout", "slow"), (BANK, "slow")],
