@@ -77,6 +77,9 @@ pub enum NodeKind {
 pub struct ServiceSummary {
     /// Its `service.name`, or the name of the database, queue or external system.
     pub name: String,
+    /// Its `service.namespace`, or else its `k8s.namespace.name`; empty if it has neither.
+    #[serde(default)]
+    pub namespace: String,
     /// Its kind.
     pub kind: NodeKind,
     /// Requests that it served. A system without spans, such as a database, has the requests

@@ -6,6 +6,7 @@
 //! A third one is replaced with each verdict. Pushes do no work for this.
 
 mod last_hour;
+mod namespaces;
 mod registry_reader;
 mod report;
 mod saved;
@@ -25,6 +26,7 @@ pub use self::report::{
 };
 
 use self::last_hour::LastHour;
+use self::namespaces::Namespaces;
 use self::registry_reader::{read_report, tables, traced_requests};
 use crate::aggregator::Aggregator;
 use crate::processors::problems;
@@ -65,6 +67,8 @@ struct Memory {
 pub(crate) struct Activity {
     memory: ActivityMemory,
     recorded: Mutex<Recorded>,
+    /// Outside of `recorded`, whose lock is held too long for a push to wait.
+    pub(crate) namespaces: Namespaces,
 }
 
 #[derive(Debug, Default)]
@@ -129,6 +133,7 @@ impl Activity {
         Self {
             memory,
             recorded: Mutex::new(recorded),
+            namespaces: Namespaces::default(),
         }
     }
 

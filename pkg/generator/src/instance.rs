@@ -271,6 +271,9 @@ impl Instance {
             true => read.ledger = Ledger::skipped(read.ledger.received),
             false => aggregator.apply(&mut read, now_ms),
         }
+        if read.has_new_keys {
+            self.activity.namespaces.learn(&push.request);
+        }
         if let Some(stored) = read.stored_spans() {
             read.ledger.local_blocks = stored.append(self.span_store.as_deref(), push, config);
         }
@@ -401,9 +404,11 @@ impl Instance {
     pub(crate) fn activity(&self, detail: Option<&str>) -> ActivityReport {
         self.waiting_spans().expire();
         let (aggregator, now_ms) = (self.aggregator(), self.clock.unix_millis());
+        let mut report = self.activity.report(&aggregator, detail, now_ms);
+        self.activity.namespaces.assign(&mut report.services);
         ActivityReport {
             time_rejections: self.status.time_rejections(&aggregator.config),
-            ..self.activity.report(&aggregator, detail, now_ms)
+            ..report
         }
     }
 

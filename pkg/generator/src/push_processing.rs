@@ -39,6 +39,8 @@ pub(crate) struct ProcessedPush<'a, 'p> {
     processors: &'p Processors,
     acceptance: SpanAcceptance,
     pub(crate) ledger: Ledger,
+    /// Whether a lane did not know the key of one of the updates of span metrics.
+    pub(crate) has_new_keys: bool,
     span_updates: Vec<Update>,
     /// The encoded span of each update, and the index of its resource.
     span_sources: Vec<(&'a [u8], u32)>,
@@ -115,6 +117,7 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             processors,
             acceptance: SpanAcceptance::new(slack, stored),
             ledger: Ledger::default(),
+            has_new_keys: false,
             span_updates: Vec::with_capacity(spans),
             span_sources: Vec::with_capacity(spans),
             counter_updates: CounterUpdates::default(),
@@ -391,11 +394,14 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
         else {
             return;
         };
+        let mut has_new_keys = false;
         let applied = registry.apply(table, &self.span_updates, now_ms, |index, labels| {
+            has_new_keys = true;
             self.reparse_for_labels(self.span_sources.get(index), |span, values| {
                 span_metrics.labels(span, values, labels)
             })
         });
+        self.has_new_keys = has_new_keys;
         self.apply_separate_counters(span_metrics, registry, tables, now_ms);
         if let (Some(table), Some(info)) = (&tables.target_info, &span_metrics.target_info) {
             let sources = &self.target_info_sources;

@@ -14,7 +14,7 @@ use super::report::{
 use crate::aggregator::Aggregator;
 
 /// The most services in a report.
-const MAX_SERVICES: usize = 2_000;
+pub(super) const MAX_SERVICES: usize = 2_000;
 /// The most edges in a report.
 const MAX_EDGES: usize = 10_000;
 /// The most endpoints, and the most instances, of a service.

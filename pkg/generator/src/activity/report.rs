@@ -82,6 +82,9 @@ impl Default for SpanMetricNames {
 pub struct ServiceActivity {
     /// The name of the service.
     pub name: String,
+    /// Its namespace; empty if it has none. Nodes of earlier versions do not send it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
     /// The kind of node.
     pub kind: NodeKind,
     /// The requests that it handled. For a system without spans, these are the calls of its edges.
@@ -337,6 +340,9 @@ impl ServiceActivity {
         // One node can have spans of a service, while another one knows only its callers and takes
         // it for an external system. The order of the kinds puts services first.
         self.kind = self.kind.min(other.kind);
+        if self.namespace.is_empty() {
+            self.namespace = other.namespace;
+        }
         self.has_calls |= other.has_calls;
         self.requests.merge(&other.requests);
         if self.minutes.len() < other.minutes.len() {

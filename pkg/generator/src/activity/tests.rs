@@ -251,3 +251,28 @@ fn service_that_fails_at_the_limit_shows_as_failing() {
         assert!(overflow.unwrap().requests.errors_per_second >= 1.0);
     }
 }
+
+#[test]
+fn services_have_their_namespaces_with_default_settings() {
+    let (own, kubernetes) = ("service.namespace", "k8s.namespace.name");
+    let (tenant, long) = (Tenant::new(ActivityMemory::default()), "n".repeat(200));
+    for (name, attributes, want) in [
+        ("both", vec![(kubernetes, "prod"), (own, "shop")], "shop"),
+        ("empty", vec![(own, ""), (kubernetes, "prod")], "prod"),
+        ("neither", vec![], ""),
+        ("too long", vec![(own, long.as_str())], ""),
+    ] {
+        let span = Span {
+            end_time_unix_nano: NOW,
+            ..Span::default()
+        };
+        let mut push = push_of([(name, vec![span])]);
+        let mut request = ExportTraceServiceRequest::decode(&push.request[..]).unwrap();
+        let resource = request.resource_spans[0].resource.as_mut().unwrap();
+        resource.attributes.extend(key_values(&attributes));
+        push.request = request.encode_to_vec().into();
+        tenant.instance.push(&push).unwrap();
+        let report = tenant.instance.activity(None);
+        assert_eq!(service(&report, name).namespace, want, "{name}");
+    }
+}

@@ -156,6 +156,7 @@ impl<'r> Context<'r> {
         let is_connected = self.connected.contains(service.name.as_str());
         ServiceSummary {
             name: service.name.clone(),
+            namespace: service.namespace.clone(),
             kind: service.kind,
             requests: requests(&service.requests),
             unconnected: (!is_connected).then_some(match service.has_calls {

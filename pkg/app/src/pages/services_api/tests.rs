@@ -9,6 +9,7 @@ use super::*;
 fn report() -> ActivityReport {
     let service = |name: &str, kind, has_calls| ServiceActivity {
         name: name.to_owned(),
+        namespace: String::new(),
         kind,
         has_calls,
         requests: Requests {
