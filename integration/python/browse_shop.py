@@ -16,6 +16,7 @@ import sys
 from playwright.sync_api import BrowserContext, Page, expect
 
 from browser import browser, eventually, open_all_links, paths, texts, visitor
+from legibility import check_map
 
 SERVICE = "payments"
 
@@ -48,11 +49,8 @@ def compare_with_truth(page: Page, truth: dict) -> None:
     eventually(all_are_counted)
     page.reload()
     services = {name for ends in calls for name in ends}
-    names = []
-    for label in texts(page, "#map-graph .node .name"):
-        # The map leaves out the middle of a long name.
-        pattern = ".+".join(map(re.escape, label.split("…")))
-        names += [name for name in services if re.fullmatch(pattern, name)] or [label]
+    check_map(page)
+    names = texts(page, "#map-graph .node .name")
     assert sorted(names) == sorted(services), names
     shown = {}
     for title in texts(page, "#map-graph .edge > title"):
@@ -126,7 +124,7 @@ def do_without_scripts(context: BrowserContext, truth: dict) -> None:
     expect(page.locator("h1")).to_contain_text(SERVICE)
     page.get_by_role("link", name="Services").first.click()
     page.get_by_role("link", name="Requests").click()
-    rows = page.locator("#services tbody th")
+    rows = page.locator("#services tbody th a")
     expect(rows.first).to_have_text("frontend")
     for path in ("/", "/services", f"/service?name={SERVICE}", "/send", "/tenants"):
         page.goto(path)

@@ -10,6 +10,8 @@ from urllib.parse import parse_qsl, urljoin, urlsplit
 
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 
+from legibility import check_links
+
 PATIENCE_MS = 1000 * int(os.environ.get("SPANMILL_TEST_PATIENCE", "60"))
 PHONE_WIDTH = 360
 
@@ -28,7 +30,7 @@ def browser() -> Iterator[Browser]:
 def visitor(browser: Browser, origin: str, rejections=(), **options) -> Iterator[BrowserContext]:
     """Opens a browser context for one server, without existing cookies.
 
-    Fails at the end if a page logged an error, violated its content security policy, opened a
+    Fails at the end if a page logged anything, violated its content security policy, opened a
     dialog, sent a request to another server, or got an error status that is not in `rejections`.
     """
     context = browser.new_context(base_url=origin, **options)
@@ -50,7 +52,7 @@ def visitor(browser: Browser, origin: str, rejections=(), **options) -> Iterator
     def check_message(message):
         # The check of responses reports these with more details.
         is_rejection = message.text.startswith("Failed to load resource: the server responded")
-        if message.type in ("error", "warning") and not is_rejection:
+        if not is_rejection:
             problems.append(f"{message.page and message.page.url} logged: {message.text}")
 
     context.on("request", check_request)
@@ -86,6 +88,7 @@ def open_all_links(context: BrowserContext, start: str) -> set[str]:
             continue
         kinds.add(kind)
         page.goto(path)
+        check_links(page)
         # Links to a part of the page must have a target.
         broken = page.evaluate(
             """() => [...document.querySelectorAll("a[href^='#']")]

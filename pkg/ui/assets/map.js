@@ -19,12 +19,15 @@ addEventListener("DOMContentLoaded", () => {
     const { clientWidth: width, clientHeight: height } = svg.parentElement;
     svg.setAttribute("viewBox", `${view.x} ${view.y} ${width / view.scale} ${height / view.scale}`);
     svg.classList.toggle("far", view.scale < 0.5);
+    const hidden = [view.x, view.y, size().width - view.x - width / view.scale, size().height - view.y - height / view.scale];
+    // The margin of the map is empty.
+    document.getElementById("map-more").hidden = Math.max(...hidden) < 25;
     // Sizes in the style sheet that stay the same on the screen.
     svg.style.setProperty("--pixel", String(1 / view.scale));
   };
-  // Where a node or the label of an edge is, in units of the map.
+  // Where a node or an edge is, in units of the map.
   const center = (element) => {
-    const part = element.querySelector(element.matches(".node") ? ".shape" : "text");
+    const part = element.querySelector(element.matches(".node") ? ".shape" : "path");
     const box = part.getBBox();
     const move = element.transform.baseVal.consolidate()?.matrix;
     return { x: box.x + box.width / 2 + (move?.e ?? 0), y: box.y + box.height / 2 + (move?.f ?? 0) };
@@ -33,7 +36,7 @@ addEventListener("DOMContentLoaded", () => {
   const free = () => {
     const { clientWidth: width, clientHeight: height } = svg.parentElement;
     const isBelow = panel.offsetWidth > width / 2;
-    return { width: isBelow ? width : width - panel.offsetWidth, height: isBelow ? height - panel.offsetHeight : height };
+    return { width: isBelow ? width : width - panel.offsetWidth, height: isBelow ? Math.min(height, panel.offsetTop) : height };
   };
   const lookAt = (point) => {
     const { width, height } = free();
@@ -42,26 +45,36 @@ addEventListener("DOMContentLoaded", () => {
     show();
   };
   const problem = () => {
-    const link = document.querySelector("#map-state a");
+    const link = document.querySelector("#map-state strong + a[href^='#']");
     return link && document.getElementById(link.hash.slice(1));
   };
-  // Shows the whole map, or at first, if a small map is larger than a phone, where a problem is.
+  // The least scale at which a map opens: names have 10 pixels.
+  const readable = 0.75;
+  // Gives the frame the height of the graph. It exceeds the window only to keep names readable.
+  const resize = () => {
+    const frame = svg.parentElement;
+    const { width, height } = size();
+    const rest = innerHeight - frame.getBoundingClientRect().top - scrollY - 70;
+    const wanted = Math.min(height * Math.min(frame.clientWidth / width, 1.25), rest);
+    // A very tall graph has to be dragged anyway.
+    const least = height * readable < 1100 ? height * readable : Math.max(rest, 400);
+    frame.style.setProperty("--height", `${Math.ceil(Math.max(wanted, least, 200))}px`);
+  };
+  // Shows the whole map. At first, if its names would be too small, it shows where a problem or the entry is.
   const fit = (isFirst) => {
     const frame = free();
-    // Buttons are below the map.
-    const buttons = 44;
-    frame.height -= buttons;
     const { width, height } = size();
     const whole = Math.min(frame.width / width, frame.height / height, 1.25);
-    const isSmall = graph.querySelectorAll(".node").length <= 40;
-    view.scale = isFirst && isSmall && whole < 0.55 ? 0.8 : whole;
+    view.scale = isFirst ? Math.max(whole, readable) : whole;
     view.fits = true;
-    const first = view.scale > whole && (problem() ?? graph.querySelector(".node"));
-    const point = first ? center(first) : { x: width / 2, y: height / 2 };
-    // No empty space beside a map that is wider than the frame.
-    const half = frame.width / 2 / view.scale;
-    if (first && width > 2 * half) point.x = Math.min(Math.max(point.x, half), width - half);
-    lookAt({ x: point.x, y: point.y + buttons / 2 / view.scale });
+    const sought = [...graph.querySelectorAll(".node")].find((node) => name(node) === search.defaultValue);
+    const point = center(sought ?? problem() ?? graph.querySelector(".node"));
+    // No empty space beside a map that is larger than the frame.
+    const within = (at, length, pixels) => {
+      const half = Math.min(pixels / view.scale, length) / 2;
+      return Math.min(Math.max(at, half), length - half);
+    };
+    lookAt({ x: within(point.x, width, frame.width), y: within(point.y, height, frame.height) });
   };
   const zoom = (factor, x, y) => {
     const scale = Math.min(Math.max(view.scale * factor, 0.05), 4);
@@ -123,15 +136,17 @@ addEventListener("DOMContentLoaded", () => {
       queries.forEach((link, place) => links.append(place ? " · " : "", link.cloneNode(true)));
     }
     const element = document.getElementById(chosen);
-    if (element.matches(".node")) {
+    if (element.matches(".group")) {
+      make("a", "Unfold", make("p", "", panel), { href: element.getAttribute("href") });
+    } else if (element.matches(".node")) {
       const links = make("p", "", panel);
       make("a", "Open service page", links, { href: element.getAttribute("href") });
       links.append(" · ");
-      make("a", "Only its neighbors", links, { href: source.querySelector("td a").getAttribute("href") });
+      make("a", "Show its neighbors", links, { href: source.querySelector("td a").getAttribute("href") });
       for (const [title, own, other] of [["Called by", "to", "from"], ["Calls", "from", "to"]]) {
         const edges = [...graph.querySelectorAll(".edge")].filter((edge) => edge.dataset[own] === chosen);
         if (!edges.length) continue;
-        make("h3", title, panel);
+        make("h3", graph.querySelectorAll(".node").length < search.list.options.length ? `${title}, on this map` : title, panel);
         const items = make("ul", "", panel);
         for (const edge of edges) {
           const item = make("li", "", items);
@@ -162,6 +177,8 @@ addEventListener("DOMContentLoaded", () => {
   const choose = (id, isMoving) => {
     const element = id && document.getElementById(id);
     chosen = element && graph.contains(element) ? id : "";
+    // The top of a tall map may be above the window.
+    panel.style.setProperty("--top", `${Math.max(0, -svg.getBoundingClientRect().top)}px`);
     // The address names the choice, so that it can be shared.
     history.replaceState(null, "", chosen ? `#${chosen}` : location.pathname + location.search);
     describe();
@@ -179,6 +196,8 @@ addEventListener("DOMContentLoaded", () => {
   addEventListener("click", (event) => {
     if (event.button || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
     const link = event.target.closest?.("a");
+    // A group is a plain link, which unfolds it.
+    if (link?.matches(".group") && !wasDragged) return;
     const part = link?.closest("#map-graph .node, #map-graph .edge");
     const target = part?.id ?? link?.getAttribute("href")?.match(/^#([ne][0-9a-f]{16})$/)?.[1];
     if (target) {
@@ -233,6 +252,8 @@ addEventListener("DOMContentLoaded", () => {
   }
   svg.addEventListener("dragstart", (event) => event.preventDefault());
   svg.addEventListener("wheel", (event) => {
+    // The wheel alone scrolls the page, which can be longer than the window. Pinching sets `ctrlKey`, too.
+    if (!event.ctrlKey && !event.metaKey) return;
     event.preventDefault();
     const { x, y } = spot(event);
     zoom(Math.exp(-Math.max(-60, Math.min(60, event.deltaY)) / 250), x, y);
@@ -275,11 +296,12 @@ addEventListener("DOMContentLoaded", () => {
   });
   search.addEventListener("focus", mark);
   search.addEventListener("blur", mark);
-  // Enter chooses the first service that is found. Without any the server says so.
+  // Enter chooses the first service that is found. The server finds those that are not drawn.
   search.form.addEventListener("submit", (event) => {
     const wanted = search.value.trim().toLowerCase();
-    const found = [...graph.querySelectorAll(".node")].filter((node) => name(node).toLowerCase().includes(wanted));
-    const best = found.find((node) => name(node).toLowerCase() === wanted) ?? found[0];
+    const found = [...graph.querySelectorAll(".node:not(.group)")].filter((node) => name(node).toLowerCase().includes(wanted));
+    const known = [...search.list.options].filter((option) => option.value.toLowerCase().includes(wanted));
+    const best = found.find((node) => name(node).toLowerCase() === wanted) ?? (found.length === known.length && found[0]);
     if (!best || !wanted) return;
     event.preventDefault();
     choose(best.id, true);
@@ -299,12 +321,15 @@ addEventListener("DOMContentLoaded", () => {
   let before = places();
   document.addEventListener("refreshed", () => {
     const now = places();
+    if (!now.size) return;
+    resize();
+    if (!document.getElementById(chosen)) chosen = "";
     const middle = { x: view.x + svg.clientWidth / 2 / view.scale, y: view.y + svg.clientHeight / 2 / view.scale };
     const distance = ([, point]) => Math.hypot(point.x - middle.x, point.y - middle.y);
     const still = [...before].filter(([id]) => now.has(id));
     const anchor = still.find(([id]) => id === chosen) ?? still.sort((one, other) => distance(one) - distance(other))[0];
     const hasMoved = anchor && (now.get(anchor[0]).x !== anchor[1].x || now.get(anchor[0]).y !== anchor[1].y);
-    if (view.fits && (hasMoved || now.size !== before.size)) {
+    if (!anchor || (view.fits && (hasMoved || now.size !== before.size))) {
       fit(true);
     } else if (hasMoved) {
       view.x += now.get(anchor[0]).x - anchor[1].x;
@@ -317,6 +342,10 @@ addEventListener("DOMContentLoaded", () => {
     age();
   });
   new ResizeObserver(() => (view.fits ? fit(true) : show())).observe(svg.parentElement);
+  // A phone shows only a corner of the map, and the tables show the rest.
+  if (innerWidth < 600 && !document.querySelector("#map-groups details")) document.getElementById("map-tables").open = true;
+  addEventListener("resize", resize);
+  resize();
   fit(true);
   age();
   if (location.hash) choose(location.hash.slice(1), true);

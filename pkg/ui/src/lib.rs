@@ -21,6 +21,7 @@ pub mod missing;
 mod palette;
 pub mod prepared_queries;
 pub mod query;
+mod same_requests;
 pub mod send;
 pub mod service;
 pub mod services;

@@ -7,11 +7,14 @@
 
 mod arrange;
 mod draw;
+mod fold;
 mod graph;
+mod groups;
 mod layout;
 pub(crate) mod problems;
 mod tables;
 mod text;
+mod view;
 
 use api::services::{ServicesResponse, Unconnected};
 use maud::{Markup, html};
@@ -20,8 +23,9 @@ use crate::elements::{partial_notice, time_notices, time_of_day};
 use crate::format::period;
 use crate::frame::{Frame, Page};
 use crate::links::Link;
+use crate::same_requests::aligned;
 use graph::Graph;
-use text::shortened;
+use view::{Part, View};
 
 /// Seconds between two refreshes.
 const REFRESH_SECONDS: u32 = 5;
@@ -35,41 +39,50 @@ pub struct MapOptions {
     /// Shows only this service and its neighbors. If no service has this name, the services whose
     /// names contain it.
     pub focus: Option<String>,
+    /// Unfolds the group of this service, on a large map.
+    pub group: Option<String>,
+    /// `groups` or `all`. Otherwise a large map shows its problems, or its groups if there is none.
+    pub view: Option<String>,
 }
 
 /// Renders the page with the service map.
 pub fn page(frame: &Frame, response: &ServicesResponse, options: &MapOptions) -> String {
-    let mut graph = Graph::of(response);
-    let names: Vec<&str> = graph.nodes.iter().map(|node| node.name).collect();
-    let focus = options.focus.as_deref().filter(|focus| !focus.is_empty());
-    let focused = focus.map(|focus| graph.focus(focus));
-    let link = |service: &str| match graph.nodes.iter().find(|node| node.name == service) {
+    let response = &aligned(response);
+    let whole = Graph::of(response);
+    let groups = groups::of(&whole);
+    let view = View::select(&whole, &groups, response, options);
+    let graph = &view.graph;
+    let names: Vec<&str> = whole.nodes.iter().map(|node| node.name).collect();
+    let focus = match view.part {
+        Part::Neighbors(focus) => Some(focus),
+        _ => None,
+    };
+    let link = |service: &str| match graph.find(service).map(|node| &graph.nodes[node]) {
         Some(node) => Link::to(&format!("#{}", node.id)),
         None => frame.link("/").with("focus", service),
     };
     let content = html! {
         div.map-head {
-            h1 {
-                @match focus {
-                    Some(focus) => { bdi { (shortened(focus, 30.0)) } " and its neighbors" }
-                    None => "Service map"
-                }
-            }
-            @if focus.is_some() { a href=(frame.link("/")) { "Show all services" } }
+            h1 { (view.title()) }
+            @if focus.is_some() && groups.is_empty() { a href=(frame.link("/")) { "Show all services" } }
             (search(frame, focus, &names))
             (updated(response))
         }
         (partial_notice(&response.missing))
-        div #map-notices data-live { (notices(frame, response, &graph)) }
+        div #map-notices data-live { (notices(frame, response, &whole)) }
         p.map-state #map-state data-live { (problems::line(frame, &response.verdict, link)) }
+        div #map-views data-live {
+            @if !groups.is_empty() { (view.switch(frame, whole.nodes.len(), groups.len())) }
+        }
         @if graph.nodes.is_empty() {
-            (nothing(frame, response, focused))
+            (nothing(frame, response))
         } @else {
-            (map(frame, &graph))
+            (map(frame, graph))
+            (groups::cards(frame, &whole, &groups))
             details.map-tables #map-tables {
                 summary { "Show as tables" }
-                div.scroll { (tables::services(frame, &graph)) }
-                div.scroll { (tables::calls(frame, &graph)) }
+                div.scroll { (tables::services(frame, graph)) }
+                div.scroll { (tables::calls(frame, graph)) }
             }
         }
         (problems::last_hour(frame, &response.verdict))
@@ -94,9 +107,10 @@ fn map(frame: &Frame, graph: &Graph<'_>) -> Markup {
                 }
             }
             div.map-tools.needs-script role="group" aria-label="Zoom" {
-                button type="button" data-zoom="in" aria-label="Zoom in" title="Zoom in (+)" { "+" }
+                button type="button" data-zoom="in" aria-label="Zoom in" title="Zoom in (+, or Ctrl and the wheel)" { "+" }
                 button type="button" data-zoom="out" aria-label="Zoom out" title="Zoom out (-)" { "−" }
                 button type="button" data-zoom="fit" aria-label="Fit: show everything" title="Show everything (0)" { "Fit" }
+                span.dim #map-more hidden { "Drag for more" }
             }
             (draw::legend())
             aside.map-panel #map-panel aria-label="Details" hidden {}
@@ -159,10 +173,10 @@ fn notices(frame: &Frame, response: &ServicesResponse, graph: &Graph<'_>) -> Mar
 }
 
 /// Renders the page for a tenant without services.
-fn nothing(frame: &Frame, response: &ServicesResponse, focused: Option<usize>) -> Markup {
+fn nothing(frame: &Frame, response: &ServicesResponse) -> Markup {
     html! {
         div.map-nothing {
-            @if focused.is_some() && !response.services.is_empty() {
+            @if !response.services.is_empty() {
                 p { "No service has this name." }
                 p { a href=(frame.link("/")) { "Show all services" } }
             } @else if !response.verdict.problems.is_empty() {

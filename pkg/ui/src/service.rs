@@ -1,10 +1,11 @@
 //! One service: its endpoints, callers, callees, instances, traces and queries.
 
+mod endpoints;
+
 use std::iter;
 
 use api::services::{
-    EdgeSummary, EndpointSummary, NodeKind, PromqlQuery, RequestStats, ServiceResponse,
-    TraceSummary, Unconnected,
+    EdgeSummary, NodeKind, PromqlQuery, RequestStats, ServiceResponse, TraceSummary, Unconnected,
 };
 use maud::{Markup, html};
 
@@ -12,10 +13,11 @@ use crate::chart::Chart;
 use crate::elements::{
     copied, kind, name, partial_notice, quantile_cells, request_heads, shown, time_of_day,
 };
-use crate::format::{self, duration, error_ratio, percent, period, quantile, rate};
+use crate::format::{duration, error_ratio, percent, period, quantile, rate};
 use crate::frame::{Frame, Page, SpanAccess};
 use crate::health::Health;
 use crate::prepared_queries::{errors_of, slow_requests_of};
+use crate::same_requests::align;
 
 const REFRESH_SECONDS: u32 = 10;
 
@@ -44,7 +46,7 @@ pub fn page(frame: &Frame, response: &ServiceResponse) -> String {
         (queries(&response.queries))
         div #calls .columns data-live { (calls(frame, response)) }
         @if is_service {
-            section #endpoints data-live { (endpoints(response)) }
+            section #endpoints data-live { (endpoints::section(frame, response)) }
             section #traces data-live { (traces(frame, &response.traces)) }
             section #instances data-live { (instances(response)) }
         } @else {
@@ -141,6 +143,10 @@ fn queries(queries: &[PromqlQuery]) -> Markup {
 
 fn calls(frame: &Frame, response: &ServiceResponse) -> Markup {
     let is_service = response.service.kind == NodeKind::Service;
+    let mut callers = response.callers.clone();
+    if let [only] = &mut callers[..] {
+        align(only, &response.service);
+    }
     let table =
         |title: &str, none: &str, edges: &[EdgeSummary], other: fn(&EdgeSummary) -> &str| {
             html! {
@@ -177,7 +183,7 @@ fn calls(frame: &Frame, response: &ServiceResponse) -> Markup {
                 }
             }
         } @else {
-            (table("Called by", "No calls to it were seen.", &response.callers, |edge| &edge.client))
+            (table("Called by", "No calls to it were seen.", &callers, |edge| &edge.client))
             (table("Calls", "It was not seen calling anything.", &response.callees, |edge| &edge.server))
         }
     }
@@ -217,37 +223,6 @@ fn request_cells(requests: &RequestStats, period_seconds: f64) -> Markup {
         td.number data-head="Requests" { (rate(requests.per_second)) }
         td.number data-head="Errors" { span class=[errors] { (percent(error_ratio(requests))) } }
         (quantile_cells(requests))
-    }
-}
-
-fn endpoints(response: &ServiceResponse) -> Markup {
-    let row = |endpoint: &EndpointSummary| {
-        let kind = endpoint
-            .kind
-            .trim_start_matches("SPAN_KIND_")
-            .to_lowercase();
-        html! {
-            tr {
-                th scope="row" {
-                    (name(&endpoint.name))
-                    @if !kind.is_empty() { " " span.tag { (kind) } }
-                }
-                (request_cells(&endpoint.requests, response.period_seconds))
-            }
-        }
-    };
-    html! {
-        h2 { "Endpoints" }
-        @if response.endpoints.is_empty() { p.dim { "No spans in this period." } }
-        @else {
-            div.scroll { table.stacked {
-                thead { tr { th scope="col" { "Span name" } (request_heads()) } }
-                tbody { @for endpoint in &response.endpoints { (row(endpoint)) } }
-            } }
-        }
-        @if response.left_out > 0 {
-            p.dim { (format::count(response.left_out as f64)) " more are not listed: the history is full." }
-        }
     }
 }
 

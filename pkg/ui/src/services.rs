@@ -9,6 +9,7 @@ use crate::format::{counted, error_ratio, percent, period, quantile, rate};
 use crate::frame::{Frame, Page};
 use crate::health::Health;
 use crate::map;
+use crate::same_requests::aligned;
 
 const REFRESH_SECONDS: u32 = 10;
 /// The id of the element that a new sort order replaces.
@@ -26,6 +27,7 @@ const COLUMNS: [Column; 6] = [
 /// Renders the table of services. `sort` is `name`, `rate`, `errors`, `p50`, `p95` or `p99`;
 /// anything else is `name`.
 pub fn page(frame: &Frame, response: &ServicesResponse, sort: &str) -> String {
+    let response = &aligned(response);
     let known = COLUMNS.iter().find(|column| column.key == sort);
     let sort = known.map_or("name", |column| column.key);
     let content = html! {
@@ -93,6 +95,7 @@ fn row(frame: &Frame, service: &ServiceSummary, period_seconds: f64) -> Markup {
             th scope="row" {
                 a href=(frame.link("/service").with("name", &service.name)) { (name(&service.name)) }
                 (kind(service.kind))
+                @if !service.namespace.is_empty() { " " span.namespace title="Namespace" { (name(&service.namespace)) } }
             }
             td.number data-head="Requests" {
                 (sparkline(&history.per_second, rate)) span { (rate(requests.per_second)) }

@@ -56,6 +56,8 @@ pub(crate) struct Ui {
 #[derive(Debug, Default, Deserialize)]
 struct MapQuery {
     focus: Option<String>,
+    group: Option<String>,
+    view: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -173,7 +175,8 @@ async fn map(State(ui): State<Ui>, Query(query): Query<MapQuery>, viewer: Viewer
     if response.services.is_empty() && response.verdict.problems.is_empty() {
         return send(State(ui), viewer).await;
     }
-    let options = MapOptions { focus: query.focus };
+    let MapQuery { focus, group, view } = query;
+    let options = MapOptions { focus, group, view };
     let page = viewer.render(move |frame| ui::map::page(frame, &response, &options));
     page.await
 }

@@ -6,19 +6,15 @@ use api::problems::ProblemKind;
 use api::services::{NodeKind, RequestStats, Unconnected};
 use maud::{Markup, html};
 
-use super::arrange::Arrangement;
+use super::arrange::{Arrangement, PADDING};
 use super::graph::{Edge, Graph, Node};
-use super::layout::{NODE, Point, Route};
-use super::text::shortened;
+use super::layout::{ARROW, NODE, Point, Route};
+use super::text::lines;
 use crate::elements::{kind_text, shown};
 use crate::format::{count, error_ratio, latency, percent, quantile, rate};
 use crate::frame::Frame;
 use crate::health::{FAILING, Health, SOME_ERRORS};
-
-/// The length of an arrow head.
-const ARROW: i32 = 9;
-/// The width of a name in a node, in units of its font size.
-const NAME_WIDTH: f64 = 10.0;
+use crate::links::Link;
 
 /// Renders all elements that change with the numbers, in the order of the Tab key: column by
 /// column, each node before its calls.
@@ -39,7 +35,7 @@ pub(super) fn graph(frame: &Frame, graph: &Graph<'_>, arrangement: &Arrangement)
                 }
             }
             @for (corner, place) in order {
-                (node(frame, &graph.nodes[place], corner))
+                (node(frame, &graph.nodes[place], corner, arrangement.widths[place]))
                 @for (edge, route) in &calls[place] {
                     (self::edge(graph, edge, route, corner))
                 }
@@ -68,8 +64,8 @@ pub(super) fn arrows() -> Markup {
 pub(super) fn legend() -> Markup {
     let sample = |class: &str, kind: NodeKind| {
         html! {
-            svg viewBox="-4 -4 164 58" aria-hidden="true" {
-                g.node.(class) { path.shape d=(shape(kind)) {} }
+            svg viewBox="-4 -4 164 68" aria-hidden="true" {
+                g.node.(class) { path.shape d=(shape(kind, NODE.width)) {} }
             }
         }
     };
@@ -91,8 +87,8 @@ pub(super) fn legend() -> Markup {
                 li { (sample("lonely", NodeKind::Service)) "Without calls" }
                 li { (sample("failing", NodeKind::Service)) "Origin: failing, down or silent" }
                 li { (sample("fine slowed", NodeKind::Service)) "Origin: slow" }
-                li { (sample("failing affected", NodeKind::Service)) "✕ " (whole_percent(FAILING)) " or more fail" }
-                li { (sample("some", NodeKind::Service)) "✕ " (whole_percent(SOME_ERRORS)) " or more fail, or slowed by a call" }
+                li { (sample("failing affected", NodeKind::Service)) "✕ " (percent(FAILING)) " or more fail" }
+                li { (sample("some", NodeKind::Service)) "✕ " (percent(SOME_ERRORS)) " or more fail, or slowed by a call" }
                 li { (line("fine", "5")) "The wider, the more requests" }
                 li { span { "9/s" br; "45 ms" } "Requests, and 95 % are faster" }
                 li.needs-script { span { "← ↑ ↓ →" } "To the next service" }
@@ -102,7 +98,7 @@ pub(super) fn legend() -> Markup {
 }
 
 /// Renders a node. Only the origin of a problem is filled.
-fn node(frame: &Frame, node: &Node<'_>, corner: Point) -> Markup {
+fn node(frame: &Frame, node: &Node<'_>, corner: Point, width: i32) -> Markup {
     let health = match node.problem {
         Some(ProblemKind::Slow) => node.health.min(Health::SomeErrors),
         Some(_) => Health::Failing,
@@ -110,41 +106,65 @@ fn node(frame: &Frame, node: &Node<'_>, corner: Point) -> Markup {
     };
     let is_affected = node.problem.is_none() && (node.is_slowed || health == Health::Failing);
     let has_requests = node.requests.per_second > 0.0;
+    let (first_line, second_line) = lines(node.name);
+    let (name_y, numbers_y) = if second_line.is_empty() {
+        (26, 44)
+    } else {
+        (20, 51)
+    };
     // Below the lid of a cylinder.
     let drop = match node.kind {
-        NodeKind::Database => 3,
+        NodeKind::Database => 2,
         _ => 0,
     };
     html! {
         a.node.(health.class()).lonely[node.unconnected.is_some()].affected[is_affected]
-            .slowed[node.is_slowed] #(node.id)
-            href=(frame.link("/service").with("name", node.name))
+            .slowed[node.is_slowed].group[node.group.is_some()] #(node.id) href=(link(frame, node))
             transform={ "translate(" (corner.x) " " (corner.y) ")" } {
             title { (node_text(node)) }
-            path.shape d=(shape(node.kind)) {}
-            text.name x="13" y=(21 + drop) { (shortened(node.name, NAME_WIDTH)) }
-            text.numbers x="13" y=(38 + drop) {
-                @if has_requests { (numbers(&node.requests)) } @else { (kind_text(node.kind)) }
+            @if node.group.is_some() { path.stack d={ "M8 64H" (width - 8) } {} }
+            path.shape d=(shape(node.kind, width)) {}
+            text.name x=(PADDING) y=(name_y + drop) {
+                (first_line)
+                @if !second_line.is_empty() { tspan x=(PADDING) dy="15" { (second_line) } }
             }
+            text.numbers x=(PADDING) y=(numbers_y + drop) {
+                @if has_requests { (numbers(&node.requests)) } @else { (description(node)) }
+            }
+            // The numbers of a problem are in its evidence, which covers another period.
             @match (node.problem, node.health) {
                 (None, Health::Fine) => {}
-                (Some(ProblemKind::Slow), _) => (badge("slow", "slow")),
-                (Some(kind @ (ProblemKind::Down | ProblemKind::Silent)), _) | (Some(kind), Health::Fine) => {
-                    (badge("errors", kind.name()))
-                }
-                _ => (badge("errors", &errors(&node.requests))),
+                (None, _) => (badge("errors", &format!("✕ {}", percent(error_ratio(&node.requests))), width)),
+                (Some(ProblemKind::Slow), _) => (badge("slow", "slow", width)),
+                (Some(kind), _) => (badge("errors", kind.name(), width)),
             }
         }
     }
 }
 
+/// Returns the link to the page of a service, or to the unfolded group.
+pub(super) fn link(frame: &Frame, node: &Node<'_>) -> Link {
+    match node.group {
+        Some(group) => group.link(frame),
+        None => frame.link("/service").with("name", node.name),
+    }
+}
+
+/// Returns the kind of a node, or the size of a group.
+pub(super) fn description(node: &Node<'_>) -> String {
+    match node.group {
+        Some(group) => group.size(),
+        None => kind_text(node.kind).to_owned(),
+    }
+}
+
 /// Renders a short text on the upper right corner of a node.
-fn badge(class: &str, text: &str) -> Markup {
-    let width = 12 + 7 * i32::try_from(text.chars().count()).unwrap_or_default();
+fn badge(class: &str, text: &str, node_width: i32) -> Markup {
+    let width = 16 + 7 * i32::try_from(text.chars().count()).unwrap_or_default();
     html! {
         g.badge.(class) {
-            rect x=(NODE.width - width - 4) y="-12" width=(width) height="18" rx="9" {}
-            text x=(NODE.width - 4 - width / 2) y="1" { (text) }
+            rect x=(node_width - width - 4) y="-12" width=(width) height="18" rx="9" {}
+            text x=(node_width - 4 - width / 2) y="1" { (text) }
         }
     }
 }
@@ -153,28 +173,23 @@ fn edge(graph: &Graph<'_>, edge: &Edge<'_>, route: &Route, corner: Point) -> Mar
     let requests = &edge.summary.requests;
     let class = edge.health.class();
     let (caller, called) = graph.ends(edge);
-    let (label, line) = match route.stops.is_empty() {
-        true => loop_line(corner),
-        false => (route.label, line(route)),
+    let line = if route.stops.is_empty() {
+        loop_line(corner)
+    } else {
+        line(route)
     };
     let line_id = format!("l{}", edge.id);
     html! {
-        a.edge.(class).crowded[!route.has_room] #(edge.id) href={ "#r" (edge.id) }
+        a.edge.(class) #(edge.id) href={ "#r" (edge.id) }
             stroke-width=(line_width(requests.per_second))
             data-from=(caller.id) data-to=(called.id) {
             title { (shown(caller.name)) " calls " (shown(called.name)) ": " (requests_text(requests)) }
             path id=(line_id) d=(line) marker-end={ "url(#arrow-" (class) ")" } {}
             use.near href={ "#" (line_id) } {}
-            // The line passes between the rate and the latency.
-            text x=(label.x) y=(label.y - 5) {
-                @if edge.health != Health::Fine {
-                    tspan.errors x=(label.x) dy="-13" { (errors(requests)) }
-                    tspan x=(label.x) dy="13" { (rate(requests.per_second)) }
-                } @else {
+            @if let Some(label) = route.label {
+                text x=(label.x) y=(label.y + 4) {
                     (rate(requests.per_second))
-                }
-                @if let Some(latency) = latency(requests) {
-                    tspan x=(label.x) dy="18" { (latency) }
+                    @if edge.health != Health::Fine { tspan.errors { " ✕" } }
                 }
             }
         }
@@ -211,19 +226,11 @@ fn line(route: &Route) -> String {
     path
 }
 
-/// Returns the path for calls of a service to itself, a small arc on top of the node, and the
-/// position of its label.
-fn loop_line(corner: Point) -> (Point, String) {
+/// Returns the path for calls of a service to itself, a small arc on top of the node.
+fn loop_line(corner: Point) -> String {
     let (x, y) = (corner.x + 16, corner.y);
-    let label = Point {
-        x: x + 18,
-        y: y - 20,
-    };
     let (top, right, end) = (y - 18, x + 36, y - ARROW);
-    (
-        label,
-        format!("M{x} {y}C{x} {top} {right} {top} {right} {end}"),
-    )
+    format!("M{x} {y}C{x} {top} {right} {top} {right} {end}")
 }
 
 /// Returns the width of a line in pixels: it doubles from 1/s to 30/s, and again to 3,000/s.
@@ -233,19 +240,23 @@ fn line_width(per_second: f64) -> String {
 }
 
 /// Renders the outline of a node.
-fn shape(kind: NodeKind) -> &'static str {
+fn shape(kind: NodeKind, width: i32) -> String {
     match kind {
-        NodeKind::Service => {
-            "M8 0H148a8 8 0 0 1 8 8V42a8 8 0 0 1-8 8H8a8 8 0 0 1-8-8V8a8 8 0 0 1 8-8z"
-        }
+        NodeKind::Service => format!(
+            "M8 0H{}a8 8 0 0 1 8 8V52a8 8 0 0 1-8 8H8a8 8 0 0 1-8-8V8a8 8 0 0 1 8-8z",
+            width - 8
+        ),
         // A cylinder.
-        NodeKind::Database => "M0 4C0-2 156-2 156 4V46C156 52 0 52 0 46zM0 4C0 10 156 10 156 4",
+        NodeKind::Database => format!(
+            "M0 4C0-2 {width}-2 {width} 4V56C{width} 62 0 62 0 56zM{width} 4C{width} 10 0 10 0 4"
+        ),
         // A pipe.
-        NodeKind::Queue => {
-            "M5 0H151C158 0 158 50 151 50H5C-2 50-2 0 5 0zM151 0C144 0 144 50 151 50"
-        }
+        NodeKind::Queue => format!(
+            "M5 0H{0}c7 0 7 60 0 60H5C-2 60-2 0 5 0zM{0} 60c-7 0-7-60 0-60",
+            width - 5
+        ),
         // A hexagon.
-        NodeKind::External => "M9 0H147L156 25L147 50H9L0 25z",
+        NodeKind::External => format!("M9 0H{}l9 30l-9 30H9L0 30z", width - 9),
     }
 }
 
@@ -259,16 +270,6 @@ pub(super) fn why_unconnected(reason: Option<Unconnected>) -> &'static str {
     }
 }
 
-/// Formats the share of failed requests for small places: `✕ 3 %`.
-fn errors(requests: &RequestStats) -> String {
-    format!("✕ {}", whole_percent(error_ratio(requests)))
-}
-
-fn whole_percent(share: f64) -> String {
-    // Rounded down, so that a value below a limit of the legend does not look like the limit.
-    format!("{} %", (share * 100.0 + 1e-9).floor())
-}
-
 fn numbers(requests: &RequestStats) -> String {
     match latency(requests) {
         Some(latency) => format!("{} · {latency}", rate(requests.per_second)),
@@ -277,7 +278,7 @@ fn numbers(requests: &RequestStats) -> String {
 }
 
 fn node_text(node: &Node<'_>) -> String {
-    let mut text = format!("{}, {}", shown(node.name), kind_text(node.kind));
+    let mut text = format!("{}, {}", shown(node.name), description(node));
     if node.requests.per_second > 0.0 {
         text.push_str(": ");
         text.push_str(&requests_text(&node.requests));
@@ -292,7 +293,7 @@ fn node_text(node: &Node<'_>) -> String {
 /// Describes requests in words, for screen readers and tooltips.
 fn requests_text(requests: &RequestStats) -> String {
     let mut text = match requests.per_second {
-        rate if rate > 0.0 && rate < 0.1 => format!("{:.1} requests per minute", rate * 60.0),
+        rate if rate > 0.0 && rate < 0.1 => format!("{} requests per minute", count(rate * 60.0)),
         rate => format!("{} requests per second", count(rate)),
     };
     // Writing to a string does not fail.

@@ -1,5 +1,6 @@
 //! The graph behind the map: nodes, edges, and which of them have a problem.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use api::problems::ProblemKind;
@@ -9,13 +10,17 @@ use api::services::{
 };
 use telemetry::Expected as _;
 
+use super::groups::Group;
 use crate::health::Health;
 
-/// A service, database, queue or external system.
-#[derive(Debug, Default)]
+/// A service, database, queue, external system or folded group.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Node<'a> {
     pub(super) id: String,
     pub(super) name: &'a str,
+    pub(super) namespace: &'a str,
+    /// The group that it stands for.
+    pub(super) group: Option<&'a Group<'a>>,
     pub(super) kind: NodeKind,
     pub(super) requests: RequestStats,
     pub(super) unconnected: Option<Unconnected>,
@@ -28,21 +33,21 @@ pub(super) struct Node<'a> {
 }
 
 /// Calls from one node to another.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Edge<'a> {
     pub(super) id: String,
-    pub(super) summary: &'a EdgeSummary,
+    pub(super) summary: Cow<'a, EdgeSummary>,
     /// The positions of the caller and of the called side in the list of nodes.
     pub(super) ends: (usize, usize),
     pub(super) health: Health,
 }
 
 /// The graph that the map shows.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Graph<'a> {
-    /// Sorted by name.
+    /// Sorted by name, unless groups are folded.
     pub(super) nodes: Vec<Node<'a>>,
-    /// Sorted by the names of both sides.
+    /// Sorted by the names of both sides, unless groups are folded.
     pub(super) edges: Vec<Edge<'a>>,
 }
 
@@ -85,16 +90,23 @@ impl<'a> Graph<'a> {
         let places: BTreeMap<&str, usize> = nodes.keys().copied().zip(0..).collect();
         let edges = response.edges.iter().map(|edge| Edge {
             id: element_id('e', &[&edge.client, &edge.server, &edge.connection_type]),
-            summary: edge,
+            summary: Cow::Borrowed(edge),
             ends: (places[edge.client.as_str()], places[edge.server.as_str()]),
             health: Health::of(&edge.requests, response.period_seconds),
         });
         let mut edges: Vec<Edge<'a>> = edges.collect();
-        edges.sort_by_key(|edge| (edge.ends, &edge.summary.connection_type));
+        edges.sort_by_cached_key(|edge| (edge.ends, edge.summary.connection_type.clone()));
         Self {
             nodes: nodes.into_values().collect(),
             edges,
         }
+    }
+
+    /// Returns the position of a service.
+    pub(super) fn find(&self, name: &str) -> Option<usize> {
+        self.nodes
+            .iter()
+            .position(|node| node.name == name && node.group.is_none())
     }
 
     /// Returns the caller and the called side of an edge.
@@ -122,15 +134,22 @@ impl<'a> Graph<'a> {
             kept[edge.ends.0] = true;
             kept[edge.ends.1] = true;
         }
+        self.keep(&kept);
+        found.into_iter().filter(|is_found| *is_found).count()
+    }
+
+    /// Keeps the marked nodes and the edges between them.
+    pub(super) fn keep(&mut self, kept: &[bool]) {
+        self.edges
+            .retain(|edge| kept[edge.ends.0] && kept[edge.ends.1]);
         let remaining: Vec<usize> = (0..kept.len()).filter(|node| kept[*node]).collect();
         let place = |node: usize| remaining.partition_point(|other| *other < node);
         for edge in &mut self.edges {
             edge.ends = (place(edge.ends.0), place(edge.ends.1));
         }
-        let mut kept = kept.into_iter();
+        let mut kept = kept.iter().copied();
         self.nodes
             .retain(|_| kept.next().expected().unwrap_or_default());
-        found.into_iter().filter(|is_found| *is_found).count()
     }
 }
 
@@ -139,6 +158,7 @@ impl<'a> Node<'a> {
         Self {
             id: element_id('n', &[&service.name]),
             name: &service.name,
+            namespace: &service.namespace,
             kind: service.kind,
             requests: service.requests,
             unconnected: service.unconnected,
@@ -151,7 +171,7 @@ impl<'a> Node<'a> {
 
 /// Returns an element id that is the same on each page. It is a hash of the names (FNV-1a), because
 /// names are arbitrary text.
-fn element_id(prefix: char, names: &[&str]) -> String {
+pub(super) fn element_id(prefix: char, names: &[&str]) -> String {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for name in names {
         // A byte that never occurs in UTF-8 separates the names.

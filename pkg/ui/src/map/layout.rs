@@ -10,17 +10,20 @@ mod label_placement;
 mod layer_assignment;
 mod vertical_coordinates;
 
-/// The size of every node.
+/// The size of a node with a short name. Others are wider.
 pub(crate) const NODE: Size = Size {
     width: 156,
-    height: 50,
+    height: 60,
 };
 
-/// The space that the label of an edge takes: three lines if calls fail.
+/// The space that the label of an edge takes.
 pub(crate) const LABEL: Size = Size {
-    width: 54,
-    height: 44,
+    width: 56,
+    height: 12,
 };
+
+/// The length of an arrow head.
+pub(crate) const ARROW: i32 = 9;
 
 /// Free space between parts that no edge connects.
 const PART_GAP: i32 = 44;
@@ -45,10 +48,8 @@ pub(crate) struct Route {
     /// Pairs of points: between the two of a pair the line is straight and horizontal, between
     /// pairs it is a curve. The first and the last pair are one point each, twice.
     pub(crate) stops: Vec<(Point, Point)>,
-    /// The center of its label.
-    pub(crate) label: Point,
-    /// Whether the label covers no other label and no node.
-    pub(crate) has_room: bool,
+    /// The center of its label, if there is room for one.
+    pub(crate) label: Option<Point>,
 }
 
 /// Positions of all nodes and edges.
@@ -57,6 +58,8 @@ pub(crate) struct Layout {
     pub(crate) size: Size,
     /// The upper left corner of each node.
     pub(crate) nodes: Vec<Point>,
+    /// The width of each node: that of the widest one in its column.
+    pub(crate) widths: Vec<i32>,
     /// One for each edge; empty for an edge from a node to itself.
     pub(crate) routes: Vec<Route>,
 }
@@ -67,12 +70,14 @@ struct Neighbors {
     right: Vec<Vec<usize>>,
 }
 
-/// Calculates the positions of nodes, each of which has an edge, and of the edges.
-pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
+/// Calculates the positions of nodes with these least widths, each of which has an edge, and of the edges.
+pub(crate) fn layout(widths: &[i32], edges: &[(usize, usize)]) -> Layout {
+    let nodes = widths.len();
     let mut parts: Vec<(Part, Layout)> = parts(nodes, edges)
         .into_iter()
         .map(|part| {
-            let layout = connected(part.nodes.len(), &part.edges);
+            let widths: Vec<i32> = part.nodes.iter().map(|node| widths[*node]).collect();
+            let layout = connected(&widths, &part.edges);
             (part, layout)
         })
         .collect();
@@ -88,6 +93,7 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
     let mut whole = Layout {
         size: Size::default(),
         nodes: vec![Point::default(); nodes],
+        widths: widths.to_vec(),
         routes: vec![Route::default(); edges.len()],
     };
     let mut corner = Point::default();
@@ -100,8 +106,9 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
             };
             row_height = 0;
         }
-        for (node, point) in part.nodes.iter().zip(&layout.nodes) {
-            whole.nodes[*node] = point.moved(corner);
+        for (place, node) in part.nodes.iter().enumerate() {
+            whole.nodes[*node] = layout.nodes[place].moved(corner);
+            whole.widths[*node] = layout.widths[place];
         }
         for (edge, route) in part.edge_ids.iter().zip(layout.routes) {
             whole.routes[*edge] = route.moved(corner);
@@ -115,11 +122,11 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
 }
 
 /// Returns the layout of nodes that are all connected.
-fn connected(nodes: usize, edges: &[(usize, usize)]) -> Layout {
-    let layered = layer_assignment::layered(nodes, edges);
+fn connected(widths: &[i32], edges: &[(usize, usize)]) -> Layout {
+    let layered = layer_assignment::layered(widths.len(), edges);
     let order = crossing_reduction::ordered(&layered);
     let rows = vertical_coordinates::rows(&layered, &order);
-    let mut layout = edge_routing::routed(edges, &layered, &order, &rows);
+    let mut layout = edge_routing::routed(widths, edges, &layered, &order, &rows);
     label_placement::place(&mut layout, !layered.has_many_dummies());
     layout
 }
@@ -188,7 +195,7 @@ impl Route {
         for (from, to) in &mut self.stops {
             (*from, *to) = (from.moved(by), to.moved(by));
         }
-        self.label = self.label.moved(by);
+        self.label = self.label.map(|label| label.moved(by));
         self
     }
 }

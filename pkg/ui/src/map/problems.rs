@@ -3,7 +3,7 @@
 use api::problems::{Problem, ProblemKind, State, Verdict};
 use maud::{Markup, html};
 
-use super::text::shortened;
+use super::text::{MAX_NAME_WIDTH, shortened};
 use crate::elements::time_of_day;
 use crate::format::counted;
 use crate::frame::Frame;
@@ -91,7 +91,7 @@ fn title(kind: ProblemKind) -> &'static str {
 }
 
 fn name(service: &str) -> Markup {
-    html! { @if service.is_empty() { "all services" } @else { bdi { (shortened(service, 20.0)) } } }
+    html! { @if service.is_empty() { "all services" } @else { bdi { (shortened(service, MAX_NAME_WIDTH)) } } }
 }
 
 fn more(all: usize) -> Markup {

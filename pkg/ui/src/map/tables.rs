@@ -5,10 +5,11 @@ use api::services::{NodeKind, RequestStats};
 use maud::{Markup, html};
 
 use super::MANY;
-use super::draw::why_unconnected;
+use super::draw::{description, link, why_unconnected};
+use super::fold::FOLDED;
 use super::graph::{Graph, Node};
 use crate::chart::{p95_sparkline, sparkline};
-use crate::elements::{kind_text, quantile_cells, request_heads, shown};
+use crate::elements::{quantile_cells, request_heads, shown};
 use crate::format::{error_ratio, percent, rate};
 use crate::frame::{Frame, SpanAccess};
 use crate::health::Health;
@@ -30,20 +31,22 @@ pub(super) fn services(frame: &Frame, graph: &Graph<'_>) -> Markup {
                 @for node in &graph.nodes {
                     tr id={ "r" (node.id) } {
                         th scope="row" {
-                            a href=(frame.link("/service").with("name", node.name)) {
+                            a href=(link(frame, node)) {
                                 bdi { (shown(node.name)) }
                             }
                         }
                         td data-head="Kind" {
-                            (kind_text(node.kind))
+                            (description(node))
                             @if node.unconnected.is_some() {
                                 br; span.dim { "No calls: " (why_unconnected(node.unconnected)) }
                             }
                         }
-                        (requests_cells(&node.requests, node.health))
-                        td data-head="Last hour" { (last_hour(node, graph.nodes.len() > MANY)) }
-                        td data-head="Map" { a href=(frame.link("/").with("focus", node.name)) { "Neighbors" } }
-                        @if has_queries(frame, graph) && node.kind == NodeKind::Service {
+                        @if node.group.is_none() {
+                            (requests_cells(&node.requests, node.health))
+                            td data-head="Last hour" { (last_hour(node, graph.nodes.len() > MANY)) }
+                            td data-head="Map" { a href=(frame.link("/").with("focus", node.name)) { "Neighbors" } }
+                        }
+                        @if has_queries(frame, graph) && node.kind == NodeKind::Service && node.group.is_none() {
                             td data-head="Spans" {
                                 (query(frame, "Errors", || errors_of(node.name))) " "
                                 (query(frame, "Slow requests", || slow_requests_of(node.name, &node.requests)))
@@ -75,8 +78,8 @@ pub(super) fn calls(frame: &Frame, graph: &Graph<'_>) -> Markup {
                         th scope="row" { bdi { (name(edge.ends.1)) } }
                         td data-head="Connection" { (connection(&edge.summary.connection_type)) }
                         (requests_cells(&edge.summary.requests, edge.health))
-                        @if has_queries(frame, graph) {
-                            td data-head="Spans" { (query(frame, "Find these calls", || prepared_queries::calls(edge.summary))) }
+                        @if has_queries(frame, graph) && edge.summary.connection_type != FOLDED {
+                            td data-head="Spans" { (query(frame, "Find these calls", || prepared_queries::calls(&edge.summary))) }
                         }
                     }
                 }
@@ -131,6 +134,7 @@ fn connection(connection_type: &str) -> &str {
         "database" => "Database query",
         "messaging_system" => "Message through a queue",
         "virtual_node" => "One side sends no spans",
+        FOLDED => "Sum of the calls of a group",
         other => other,
     }
 }

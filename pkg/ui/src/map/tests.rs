@@ -216,6 +216,7 @@ fn what_is_missing_is_said_with_what_to_do() {
 fn focus_that_finds_nothing_leads_back() {
     let options = MapOptions {
         focus: Some("<b>".to_owned()),
+        ..MapOptions::default()
     };
     let page = page(&Frame::default(), &shop(), &options);
     assert!(page.contains("No service has this name"), "{page}");
@@ -270,7 +271,14 @@ fn part_of_the_map_links_to_a_problem_elsewhere() {
     add_problem(&mut shop, "payments", ProblemKind::Failing, &[]);
     for (focus, link) in [("orders-db", "/?focus=payments"), ("payments", "#n")] {
         let focus = Some(focus.to_owned());
-        let page = page(&Frame::default(), &shop, &MapOptions { focus });
+        let page = page(
+            &Frame::default(),
+            &shop,
+            &MapOptions {
+                focus,
+                ..MapOptions::default()
+            },
+        );
         assert!(
             page.contains(&format!("Failing: </strong><a href=\"{link}")),
             "{page}"
@@ -311,11 +319,113 @@ fn every_call_of_the_focus_is_drawn_forall_graphs() {
     for seed in 0..200 {
         let response = random_shop(seed);
         let drawn = |page: String| values(&page, "data-from").len();
-        assert_eq!(drawn(page_of(&response)), response.edges.len(), "{seed}");
+        let all = MapOptions {
+            view: Some("all".to_owned()),
+            ..MapOptions::default()
+        };
+        assert_eq!(
+            drawn(page(&Frame::default(), &response, &all)),
+            response.edges.len(),
+            "{seed}"
+        );
         let focus = Some("s0".to_owned());
-        let focused = page(&Frame::default(), &response, &MapOptions { focus });
+        let focused = page(
+            &Frame::default(),
+            &response,
+            &MapOptions {
+                focus,
+                ..MapOptions::default()
+            },
+        );
         let edges = response.edges.iter();
         let own = edges.filter(|edge| edge.client == "s0" || edge.server == "s0");
         assert_eq!(drawn(focused), own.count(), "{seed}");
     }
+}
+
+/// 300 services, each but the first with the caller that `caller` returns for its number.
+fn company(caller: fn(usize) -> Option<usize>, namespaces: usize) -> ServicesResponse {
+    let mut response = ServicesResponse::default();
+    for number in 0..300_usize {
+        let name = format!("s{number}");
+        let namespace = number
+            .checked_rem(namespaces)
+            .map(|team| format!("team-{team}"));
+        response.services.push(ServiceSummary {
+            namespace: namespace.unwrap_or_default(),
+            ..service(&name, NodeKind::Service)
+        });
+        let caller = caller(number).filter(|_| number > 0);
+        response
+            .edges
+            .extend(caller.map(|caller| call(&format!("s{caller}"), &name, "")));
+    }
+    response
+}
+
+/// The names of the nodes that are drawn.
+fn drawn(response: &ServicesResponse, group: Option<&str>) -> Vec<String> {
+    let options = MapOptions {
+        group: group.map(str::to_owned),
+        ..MapOptions::default()
+    };
+    let page = page(&Frame::default(), response, &options);
+    let texts = page.split("<text class=\"name\"").skip(1);
+    texts
+        .map(|text| {
+            let element = text.split("</text>").next().unwrap();
+            element.split(['>', '<']).skip(1).step_by(2).collect()
+        })
+        .collect()
+}
+
+#[test]
+fn large_map_opens_on_few_groups_that_unfold_to_every_service() {
+    for (case, response) in [
+        ("namespaces", company(|number| Some(number / 4), 12)),
+        ("large namespaces", company(|number| Some(number / 4), 2)),
+        ("tree", company(|number| Some(number / 4), 0)),
+        ("star", company(|_| Some(0), 0)),
+        ("cycle", company(|number| Some(number % 299 + 1), 0)),
+        ("no calls", company(|_| None, 0)),
+    ] {
+        let first = drawn(&response, None);
+        assert!((10..=16).contains(&first.len()), "{case}: {first:?}");
+        let mut found = Vec::new();
+        for group in groups::of(&Graph::of(&response)) {
+            let mut members = drawn(&response, Some(group.key));
+            members.retain(|name| !first.contains(name));
+            assert!(members.len() <= groups::MAX_MEMBERS, "{case}");
+            found.extend(members);
+        }
+        found.sort();
+        let all: Vec<_> = Graph::of(&response)
+            .nodes
+            .iter()
+            .map(|node| node.name)
+            .collect();
+        assert_eq!(found, all, "{case}");
+    }
+}
+
+#[test]
+fn large_map_opens_on_a_problem_and_its_path() {
+    let mut response = company(|number| Some(number / 4), 12);
+    add_problem(&mut response, "s100", ProblemKind::Down, &["s25"]);
+    assert_eq!(drawn(&response, None), ["s0", "s1", "s6", "s25", "s100"]);
+    assert!(drawn(&response, Some("s7")).contains(&"s19".to_owned()));
+}
+
+#[test]
+fn same_requests_have_the_same_numbers_on_node_edge_and_in_tables() {
+    let mut shop = shop();
+    shop.services[0].requests = requests(12.3, 0.0275);
+    shop.edges[0].requests = requests(12.1, 0.028);
+    shop.edges[0].requests.p95_seconds = Some(0.095);
+    let page = page_of(&shop);
+    assert_eq!(page.matches("✕ 2.75 %").count(), 3);
+    assert!(
+        !page.contains("12.1/s") && !page.contains("95 ms"),
+        "{page}"
+    );
 }

@@ -1,6 +1,36 @@
-//! Shortens names to the width of a node, which SVG text cannot do.
+//! Measures names, because a shape in SVG does not grow with its text.
 
 use crate::elements::shown;
+
+/// The width from which a name is shortened, in units of the font size: about 100 letters, more than
+/// the host name of a cloud database has.
+pub(super) const MAX_NAME_WIDTH: f64 = 60.0;
+/// Pixels for each unit of a name's width, in the widest common font: DejaVu Sans Bold at 13.5 px.
+const NAME_PIXELS: f64 = 16.0;
+/// The width from which a name has two lines, in units of the font size.
+const LINE_WIDTH: f64 = 11.5;
+
+/// Returns the width that a name needs in a node, in pixels.
+pub(super) fn name_width(name: &str) -> i32 {
+    let (first, second) = lines(name);
+    (width(&first).max(width(&second)) * NAME_PIXELS) as i32
+}
+
+/// Breaks a long name at the separator nearest to its middle. The second line of others is empty.
+pub(super) fn lines(name: &str) -> (String, String) {
+    let name = shortened(name, MAX_NAME_WIDTH);
+    let separators = name.match_indices(['-', '_', '.', '/', '@', ':', ' ', '…']);
+    let (first, second) = separators
+        .map(|(at, separator)| name.split_at(at + separator.len()))
+        .min_by_key(|(first, second)| first.len().max(second.len()))
+        .filter(|_| width(&name) > LINE_WIDTH)
+        .unwrap_or((&name, ""));
+    (first.to_owned(), second.to_owned())
+}
+
+fn width(text: &str) -> f64 {
+    text.chars().map(char_width).sum()
+}
 
 /// Replaces the middle of a name by `…` if it is wider than `width`, in units of the font size. The
 /// end stays, because many names have the same beginning.

@@ -7,7 +7,7 @@ use super::layer_assignment::Layered;
 use super::{LABEL, Layout, NODE, Point, Route};
 
 /// Free space between two columns: a label and an arrow.
-const COLUMN_GAP: i32 = LABEL.width + 42;
+const COLUMN_GAP: i32 = LABEL.width + 24;
 /// Distance of edges that end at the same side of a node.
 const PORT_GAP: f64 = 9.0;
 /// A smaller difference between the ends of an edge is removed.
@@ -16,12 +16,17 @@ const MAX_SLOPE: i32 = 4;
 const CORNER: f64 = 9.0;
 
 pub(super) fn routed(
+    node_widths: &[i32],
     edges: &[(usize, usize)],
     layered: &Layered,
     order: &[Vec<usize>],
     rows: &[f64],
 ) -> Layout {
-    let columns = columns(layered, order, rows);
+    let mut widths = vec![NODE.width; order.len()];
+    for (width, layer) in node_widths.iter().zip(&layered.layers) {
+        widths[*layer] = widths[*layer].max(*width);
+    }
+    let columns = columns(layered, &widths, rows);
     let top = rows.iter().copied().fold(f64::MAX, f64::min) - f64::from(NODE.height) / 2.0;
     let y = |row: f64| (row - top).round() as i32;
 
@@ -33,7 +38,8 @@ pub(super) fn routed(
             y: y(*row) - NODE.height / 2,
         };
         layout.nodes.push(corner);
-        layout.size.width = layout.size.width.max(corner.x + NODE.width);
+        layout.widths.push(widths[*layer]);
+        layout.size.width = layout.size.width.max(corner.x + widths[*layer]);
     }
     let lowest = rows.iter().copied().fold(0.0, f64::max);
     layout.size.height = y(lowest) + NODE.height / 2;
@@ -41,10 +47,11 @@ pub(super) fn routed(
         let mut stops = Vec::with_capacity(path.len());
         for (step, item) in path.iter().enumerate() {
             let x = columns[layered.layers[*item]];
+            let end = x + widths[layered.layers[*item]];
             let (left, right, row) = match step {
-                0 => (x + NODE.width, x + NODE.width, ports[&(*item, id, true)]),
+                0 => (end, end, ports[&(*item, id, true)]),
                 step if step + 1 == path.len() => (x, x, ports[&(*item, id, false)]),
-                _ => (x, x + NODE.width, rows[*item]),
+                _ => (x, end, rows[*item]),
             };
             let y = y(row);
             stops.push((Point { x: left, y }, Point { x: right, y }));
@@ -71,8 +78,8 @@ pub(super) fn routed(
 }
 
 /// The left side of each layer. Where lines are steep, there is more space for them.
-fn columns(layered: &Layered, order: &[Vec<usize>], rows: &[f64]) -> Vec<i32> {
-    let mut steepest = vec![0.0_f64; order.len()];
+fn columns(layered: &Layered, widths: &[i32], rows: &[f64]) -> Vec<i32> {
+    let mut steepest = vec![0.0_f64; widths.len()];
     for (from, to) in &layered.lines {
         let layer = layered.layers[*from];
         let height = (rows[*from] - rows[*to]).abs();
@@ -81,9 +88,10 @@ fn columns(layered: &Layered, order: &[Vec<usize>], rows: &[f64]) -> Vec<i32> {
     let mut x = 0;
     steepest
         .into_iter()
-        .map(|height| {
+        .zip(widths)
+        .map(|(height, width)| {
             let column = x;
-            x += NODE.width + COLUMN_GAP + (height / 8.0).min(160.0) as i32;
+            x += width + COLUMN_GAP + (height / 8.0).min(160.0) as i32;
             column
         })
         .collect()

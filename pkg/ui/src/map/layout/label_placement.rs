@@ -1,110 +1,116 @@
-//! Places the labels of edges where they cover nothing, as far as there is space.
+//! Places the label of each edge beside its line, where no line crosses it and it covers nothing.
 
-use std::collections::BTreeMap;
+use super::{ARROW, LABEL, Layout, Point, Route};
 
-use super::{LABEL, Layout, Point, Route};
+/// Free space between a label and the middle of a line: half of an arrow head.
+const CLEARANCE: i32 = 7;
+/// The same for other lines than the label's own, so that it is clear to which one it belongs.
+const FOREIGN_CLEARANCE: i32 = 13;
+/// The distance between the positions that are tried along a line.
+const STEP: usize = 6;
+/// With more edges, none has a label: the search takes quadratic time, and finds little room.
+const MAX_EDGES: usize = 120;
 
-/// Possible positions of a label on its line, from 0 at the start to 1 at the end.
-const POSITIONS: [f64; 9] = [0.5, 0.58, 0.42, 0.66, 0.34, 0.74, 0.26, 0.82, 0.18];
+/// A part of an edge from left to right: a curve between two columns, or a straight line through one.
+#[derive(Clone, Copy)]
+struct Segment {
+    edge: usize,
+    start: Point,
+    end: Point,
+}
 
-/// Sets the position of each label. `fits_in_layers` says that each layer of nodes has room for
-/// the labels of the edges that cross it.
+/// Sets the position of each label that has room. `fits_in_layers` says that each layer of nodes has
+/// room for the labels of the edges that cross it.
 pub(super) fn place(layout: &mut Layout, fits_in_layers: bool) {
-    // The number of edges at each side of a node, and on each straight line through a layer.
-    let mut ends: BTreeMap<(i32, Option<usize>), i32> = BTreeMap::new();
-    let mut stops: BTreeMap<(Point, Point), i32> = BTreeMap::new();
-    let node_at = |point: Point| {
-        let node = layout.nodes.iter().position(|corner| {
-            let below = point.y - corner.y;
-            (0..=super::NODE.height).contains(&below)
-                && (corner.x == point.x || corner.x + super::NODE.width == point.x)
-        });
-        (point.x, node)
-    };
-    let mut uses: BTreeMap<(Point, Point), i32> = BTreeMap::new();
-    for curve in layout.routes.iter().flat_map(curves) {
-        *uses.entry(curve).or_default() += 1;
+    if layout.routes.len() > MAX_EDGES {
+        return;
     }
-    let lines: Vec<_> = layout
-        .routes
-        .iter()
-        .map(|route| {
-            // A curve that no other edge shares, if there is one.
-            let own = curves(route).find(|curve| uses.get(curve) == Some(&1));
-            let line = own.or_else(|| curves(route).next())?;
-            let (start, end) = (node_at(line.0), node_at(line.1));
-            *ends.entry(start).or_default() += 1;
-            *ends.entry(end).or_default() += 1;
-            for stop in &route.stops {
-                *stops.entry(*stop).or_default() += 1;
-            }
-            Some((line, start, end))
-        })
+    let routes = layout.routes.iter().enumerate();
+    let all: Vec<Segment> = routes
+        .flat_map(|(edge, route)| segments(edge, route))
         .collect();
-
-    let mut placed: BTreeMap<i32, Vec<Point>> = BTreeMap::new();
-    for (route, line) in layout.routes.iter_mut().zip(lines) {
-        let Some(((start, end), start_node, end_node)) = line else {
-            continue;
-        };
-        // Where fewer lines meet there is more space between them.
-        let wanted = match ends[&start_node].cmp(&ends[&end_node]) {
-            std::cmp::Ordering::Greater => 0.74,
-            std::cmp::Ordering::Equal => 0.5,
-            std::cmp::Ordering::Less => 0.26,
-        };
-        let mut positions = POSITIONS;
-        positions.sort_by(|one, other| (one - wanted).abs().total_cmp(&(other - wanted).abs()));
-        let own_stop = route
-            .stops
-            .iter()
-            .find(|stop| stop.0 != stop.1 && stops.get(stop) == Some(&1))
-            .filter(|_| fits_in_layers)
-            .map(|(left, right)| Point {
-                x: i32::midpoint(left.x, right.x),
-                y: left.y,
-            });
-        let on_line = positions
+    let mut placed: Vec<Point> = Vec::new();
+    for (edge, route) in layout.routes.iter_mut().enumerate() {
+        // Curves and straight lines alternate.
+        let own = segments(edge, route)
             .into_iter()
-            .map(|position| on_curve(start, end, position));
-        // Labels of other columns are too far away to touch.
-        let free = own_stop.into_iter().chain(on_line).find(|point| {
-            let others = placed.range(point.x - LABEL.width + 1..point.x + LABEL.width);
-            others
-                .flat_map(|(_, others)| others)
-                .all(|other| (other.y - point.y).abs() >= LABEL.height)
+            .step_by(if fits_in_layers { 1 } else { 2 });
+        let mut positions: Vec<(i32, Point)> = own.flat_map(Segment::positions).collect();
+        positions.sort_unstable();
+        route.label = positions.into_iter().map(|(_, label)| label).find(|label| {
+            let covers = |other: &Point| {
+                (other.x - label.x).abs() < LABEL.width && (other.y - label.y).abs() < LABEL.height
+            };
+            let mut others = all.iter().filter(|segment| segment.edge != edge);
+            !placed.iter().any(covers) && !others.any(|segment| segment.is_near(*label))
         });
-        route.has_room = free.is_some();
-        route.label = free.unwrap_or_else(|| on_curve(start, end, wanted));
-        placed.entry(route.label.x).or_default().extend(free);
+        placed.extend(route.label);
     }
 }
 
-/// Returns the curves of an edge, each from left to right.
-fn curves(route: &Route) -> impl Iterator<Item = (Point, Point)> {
-    let next = route.stops.iter().skip(1);
-    route
+fn segments(edge: usize, route: &Route) -> Vec<Segment> {
+    let mut points: Vec<Point> = route
         .stops
         .iter()
-        .zip(next)
-        .map(|(from, to)| match from.1.x < to.0.x {
-            true => (from.1, to.0),
-            false => (to.0, from.1),
-        })
+        .flat_map(|stop| [stop.0, stop.1])
+        .collect();
+    points.dedup();
+    if let [.., before, last] = &mut points[..] {
+        last.x -= ARROW * (last.x - before.x).signum();
+    }
+    let segment = |pair: &[Point]| Segment {
+        edge,
+        start: pair[0].min(pair[1]),
+        end: pair[0].max(pair[1]),
+    };
+    points.windows(2).map(segment).collect()
 }
 
-/// Returns the center of a label on the curve between two stops, from left to right. The label
-/// stays between the columns.
-fn on_curve(start: Point, end: Point, position: f64) -> Point {
-    let rest = 1.0 - position;
-    // Both inner control points of the Bézier curve are halfway, at the height of their stop.
-    let x = 1.5 * position * rest + position.powi(3);
-    let y = 3.0 * position.powi(2) * rest + position.powi(3);
-    let between = |from: i32, to: i32, share: f64| f64::from(from) + f64::from(to - from) * share;
-    let margin = LABEL.width / 2 + 4;
-    let lowest = start.x + margin;
-    Point {
-        x: (between(start.x, end.x, x) as i32).clamp(lowest, lowest.max(end.x - margin)),
-        y: between(start.y, end.y, y).round() as i32,
+impl Segment {
+    /// Returns centers of labels above and below the line, each with a cost. A label is best above the
+    /// middle of a flat part.
+    fn positions(self) -> impl Iterator<Item = (i32, Point)> {
+        let (margin, distance) = (LABEL.width / 2 + 2, LABEL.height / 2 + CLEARANCE);
+        let along = (self.start.x + margin..=self.end.x - margin).step_by(STEP);
+        along.flat_map(move |x| {
+            let (top, bottom) = self.heights(x);
+            let middle = self.y_at(x);
+            let off_center = (x - i32::midpoint(self.start.x, self.end.x)).abs();
+            [(top - distance, 0), (bottom + distance, 8)]
+                .map(|(y, extra)| (4 * (y - middle).abs() + off_center + extra, Point { x, y }))
+        })
+    }
+
+    fn is_near(self, label: Point) -> bool {
+        let reach = LABEL.width / 2 + ARROW;
+        if label.x + reach < self.start.x || label.x - reach > self.end.x {
+            return false;
+        }
+        let ((top, bottom), distance) =
+            (self.heights(label.x), LABEL.height / 2 + FOREIGN_CLEARANCE);
+        (top - distance..=bottom + distance).contains(&label.y)
+    }
+
+    /// Returns the least and the greatest `y` of the line over the width of a label at `x`.
+    fn heights(self, x: i32) -> (i32, i32) {
+        let (left, right) = (
+            self.y_at(x - LABEL.width / 2),
+            self.y_at(x + LABEL.width / 2),
+        );
+        (left.min(right), left.max(right))
+    }
+
+    /// Finds the point of the Bézier curve by bisection. Both inner control points are halfway, at
+    /// the height of their end.
+    fn y_at(self, x: i32) -> i32 {
+        let wanted = f64::from(x - self.start.x) / f64::from(self.end.x - self.start.x);
+        let (mut t, mut step) = (0.5_f64, 0.25);
+        for _ in 0..12 {
+            let is_left = 1.5 * t * (1.0 - t) + t.powi(3) < wanted;
+            t += if is_left { step } else { -step };
+            step /= 2.0;
+        }
+        let share = t * t * (3.0 - 2.0 * t);
+        self.start.y + (share * f64::from(self.end.y - self.start.y)).round() as i32
     }
 }

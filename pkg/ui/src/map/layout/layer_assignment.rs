@@ -8,7 +8,7 @@ use telemetry::Expected as _;
 use super::Neighbors;
 
 /// A layer may have this many nodes on any map, and more on a large one.
-const MIN_LAYER_SIZE: usize = 12;
+const MIN_LAYER_SIZE: usize = 16;
 /// With more dummy nodes than this, edges share them.
 const MAX_UNSHARED_DUMMIES: usize = 12;
 /// With more dummy nodes than this, they are placed close together.

@@ -12,6 +12,10 @@ fn random_calls(seed: u64, nodes: usize, calls: usize) -> Vec<(usize, usize)> {
     (0..calls).map(|_| (below(nodes), below(nodes))).collect()
 }
 
+fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
+    super::layout(&vec![NODE.width; nodes], edges)
+}
+
 fn are_apart(one: Point, other: Point, size: Size) -> bool {
     (one.x - other.x).abs() >= size.width || (one.y - other.y).abs() >= size.height
 }
@@ -43,8 +47,7 @@ fn nothing_overlaps_forall_graphs() {
         let labels: Vec<Point> = layout
             .routes
             .iter()
-            .filter(|route| route.has_room)
-            .map(|route| route.label)
+            .filter_map(|route| route.label)
             .collect();
         for (place, one) in labels.iter().enumerate() {
             for other in &labels[..place] {

@@ -5,11 +5,11 @@ use super::layer_assignment::Layered;
 use super::{NODE, Neighbors};
 
 /// Free space between two nodes of a layer.
-const NODE_GAP: f64 = 24.0;
+const NODE_GAP: f64 = 20.0;
 /// Free space around a dummy node: enough for the label of an edge.
-const DUMMY_GAP: f64 = 46.0;
-/// The same on a map with many dummy nodes, which would become too high.
-const NARROW_DUMMY_GAP: f64 = 12.0;
+const DUMMY_GAP: f64 = 34.0;
+/// The same on a map with many dummy nodes, which would become too high: enough for a badge.
+const NARROW_DUMMY_GAP: f64 = 18.0;
 /// How much nodes prefer the middle of the map to a short edge, so that layers stay side by side.
 const PULL: f64 = 0.15;
 /// How often positions are improved. More changes little.
