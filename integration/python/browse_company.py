@@ -5,11 +5,10 @@ usage: browse_company.py ADMIN_URL OTLP_URL
 
 import sys
 
-from playwright.sync_api import Page, expect
-
 from browser import PHONE_WIDTH, browser, texts, visitor
 from company import DATABASE, JOBS, TEAMS, send_trace
 from legibility import check_links, check_map
+from playwright.sync_api import Page, expect
 
 
 def unfold_every_group(page: Page, tenant: str) -> list[str]:

@@ -16,6 +16,7 @@ from tempfile import TemporaryDirectory
 from playwright.sync_api import expect
 
 from browser import browser, eventually, visitor
+from legibility import check_map
 
 
 def free_ports(count: int) -> list[int]:
@@ -31,7 +32,7 @@ def config(api: int, admin: int, internal: int, grpc: int, http: int) -> dict:
         "grpc": {"endpoint": f"127.0.0.1:{grpc}"},
         "http": {"endpoint": f"127.0.0.1:{http}"},
     }
-    processors = ["span-metrics", "service-graphs"]
+    processors = ["span-metrics", "service-graphs", "local-blocks"]
     return {
         "server": {
             "http_listen_port": api,
@@ -53,11 +54,12 @@ def failing_shop(spangen: Path) -> str:
 
 def take_pictures(url: str, directory: Path) -> None:
     with browser() as chromium:
-        size = {"width": 1280, "height": 560}
+        size = {"width": 1280, "height": 720}
         with visitor(chromium, url, viewport=size, color_scheme="light") as context:
             page = context.new_page()
             page.goto("/")
             expect(page.locator("#map-state")).to_contain_text("Failing: payments")
+            check_map(page)
             picture = directory / "service-map.png"
             frame = page.locator("#map").bounding_box()
             height = frame["y"] + frame["height"] + 20
@@ -84,10 +86,10 @@ def main() -> None:
                     assert client.connect_ex(("127.0.0.1", grpc)) == 0, "spanmill does not get ready"
 
             eventually(is_ready)
-            # Long enough for the edge of "user": it has no spans, so it is counted after `wait`.
-            traffic = ["--topology", place / "shop.yaml", "--rate=200", "--duration=30s", "--quiet"]
-            endpoint = f"http://127.0.0.1:{grpc}"
-            subprocess.run([programs / "spangen", *traffic, "--endpoint", endpoint], check=True)
+            traffic = [programs / "spangen", "--rate=500", "--quiet", f"--endpoint=http://127.0.0.1:{grpc}"]
+            # The verdict learns what is usual, and then the problem fills the period of all numbers.
+            subprocess.run([*traffic, "--duration=170s"], check=True)
+            subprocess.run([*traffic, "--duration=80s", "--seed=2", "--topology", place / "shop.yaml"], check=True)
             take_pictures(f"http://127.0.0.1:{api}", directory)
         finally:
             spanmill.terminate()
