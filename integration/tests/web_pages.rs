@@ -54,12 +54,13 @@ async fn new_users_send_traces_and_find_their_services_and_queries() -> anyhow::
     ))
     .await?;
     let served = "traces_spanmetrics_calls_total{service='payments', span_kind='SPAN_KIND_SERVER'}";
-    eventually("the first scrape", async || {
-        let series = prometheus.query(served, None).await?;
-        ensure!(!series.is_empty(), "no series");
-        Ok(())
+    // The first scrape can show zeros. The minute of the queries starts just before a later one.
+    let scraped = format!("max(timestamp({served}) and {served} > 0)");
+    let scraped = eventually("a scrape with counts", async || {
+        prometheus.value(&scraped, None).await
     })
     .await?;
+    let until = scraped + 59.99;
 
     // Send the same traffic again, now that Prometheus has the series.
     let page = client().get(spanmill.api("/api/v1/service?name=payments"));
@@ -71,7 +72,7 @@ async fn new_users_send_traces_and_find_their_services_and_queries() -> anyhow::
         .output()
         .await?;
     ensure!(sent.status.success(), "spangen: {sent:?}");
-    check_queries(&prometheus, &queries, &service).await?;
+    check_queries(&prometheus, &queries, &service, until).await?;
 
     prometheus.stop().await?;
     spanmill.finish(&[(SINGLE_TENANT, 2 * SPANS)]).await
@@ -82,6 +83,7 @@ async fn check_queries(
     prometheus: &Prometheus,
     queries: &str,
     service: &Value,
+    until: f64,
 ) -> anyhow::Result<()> {
     let number = |pointer: &str| {
         let number = service.pointer(pointer).and_then(Value::as_f64);
@@ -106,7 +108,7 @@ async fn check_queries(
     ] {
         let query = queries.get(title).with_context(|| format!("no {title}"))?;
         eventually(title, async || {
-            let got = prometheus.value(query, None).await?;
+            let got = prometheus.value(query, Some(until)).await?;
             // Prometheus extrapolates by up to a scrape interval.
             ensure!(
                 want > 0.0 && (got / want - 1.0).abs() < 0.1,
