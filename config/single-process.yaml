@@ -1,5 +1,5 @@
 # The defaults of spanmill, used when it is started without a configuration file: one process, all
-# ports on loopback, span metrics and service graphs for all tenants.
+# ports on loopback, span metrics, service graphs and recent spans for all tenants.
 #
 # To change them, copy this file, edit it, and run
 #     spanmillctl check-config my.yaml
@@ -27,7 +27,7 @@ multitenancy_enabled: false
 shutdown_deadline: 30s
 
 storage:
-  # Series between a planned stop and the next start, and samples until they are delivered.
+  # Series between a planned stop and the next start, samples until they are delivered, and recent spans.
   path: ./data
 
 distributor:
@@ -71,6 +71,9 @@ metrics_generator:
       # When to sync to disk, in case the power fails: after each collection (append), after each
       # full segment (segment), or never.
       fsync: segment
+  traces_storage:
+    # Disk space for the recent spans of all tenants. Above it, the oldest are deleted.
+    max_size: 1GiB
 
 overrides:
   # Settings for all tenants. All of them can differ per tenant and change while spanmill runs: see
@@ -79,7 +82,9 @@ overrides:
     metrics_generator:
       # Also available: host-info, problems, and parts of span-metrics: span-metrics-count,
       # span-metrics-latency, span-metrics-size.
-      processors: [span-metrics, service-graphs]
+      # local-blocks stores the spans of the last hour, with all their attributes, for traces,
+      # queries and the causes of problems: docs/recent-spans.md.
+      processors: [span-metrics, service-graphs, local-blocks]
       # Most active series of a tenant; 0 means no limit.
       max_active_series: 0
       # Tempo's defaults instead of spanmill's, to compare the two: docs/compatibility.md.

@@ -1,5 +1,5 @@
-# The configuration of spanmill.service: one process, all ports on loopback, span metrics and service
-# graphs for all tenants. After a change, run
+# The configuration of spanmill.service: one process, all ports on loopback, span metrics, service
+# graphs and recent spans for all tenants. After a change, run
 #     spanmillctl check-config /etc/spanmill/spanmill.yaml
 #     systemctl restart spanmill
 #

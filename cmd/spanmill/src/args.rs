@@ -12,7 +12,8 @@ use crate::tempo_flags::{TempoFlags, without_other_modules};
 /// Turns OpenTelemetry traces into Prometheus metrics, for many tenants.
 ///
 /// Without a configuration file, spanmill runs as a single process with span metrics and service
-/// graphs for all tenants. Flags can have one dash or two.
+/// graphs for all tenants, and stores up to 1 GiB of recent spans in ./data.
+/// Flags can have one dash or two.
 #[derive(Clone, Debug, PartialEq, Eq, Parser)]
 #[command(
     name = "spanmill",

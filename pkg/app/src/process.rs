@@ -52,6 +52,8 @@ pub(crate) struct Process {
     pub(crate) limits: StopLimits,
     /// Path of the data directory.
     pub(crate) storage: PathBuf,
+    /// Where recent spans are stored; `None` if no tenant stores any here at the start.
+    pub(crate) span_store: Option<span_store::StoreConfig>,
     /// The store for tenants' own settings.
     pub(crate) overrides_store: StoreConfig,
     /// Locked directories; empty if this process stores nothing.

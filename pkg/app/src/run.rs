@@ -118,7 +118,7 @@ pub(crate) fn load(options: &Options) -> Result<Loaded, StartError> {
     draft.finish().map_err(StartError::Config)
 }
 
-/// Prints and logs the addresses of all listeners. `ready` is printed separately, later.
+/// Prints and logs the addresses of all listeners, and prints where spans are stored. `ready` follows later.
 fn print_addresses(process: &Process) {
     let mut text = version::describe() + "\n";
     if let Some(notice) = version::quick_build_notice() {
@@ -127,6 +127,14 @@ fn print_addresses(process: &Process) {
     for listener in process.listeners.iter() {
         tracing::info!(address = %listener.address, serves = listener.kind.name(), "listening");
         text.push_str(&format!("  {:15}{listener}\n", listener.kind.name()));
+    }
+    if let Some(store) = &process.span_store {
+        let directory = std::path::absolute(&store.directory);
+        text.push_str(&format!(
+            "Recent spans are stored in {}, up to {} (processor local-blocks).\n",
+            directory.as_ref().unwrap_or(&store.directory).display(),
+            ui::format::bytes(store.max_bytes as f64)
+        ));
     }
     print(&text);
 }

@@ -9,7 +9,7 @@ use distributor::{Limits, UsageTracker};
 use generator::Generator;
 use model::Clock;
 use overrides::user_configurable::store_config::Backend;
-use overrides::{Overrides, UserOverrides};
+use overrides::{Overrides, Processor, UserOverrides};
 use server::grpc::Health;
 use server::{Authentication, NodeAuthentication, Tenancy};
 use telemetry::error_chain;
@@ -193,6 +193,10 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
     };
     let tenant_deletion = new_tenant_deletion(&common, dependencies);
 
+    let stores_spans = matches!(config.target, Target::All | Target::Generator)
+        && overrides.any(|tenant| tenant.processors.contains(Processor::LocalBlocks));
+    let traces_storage = &config.metrics_generator.traces_storage;
+    let store_config = stores_spans.then(|| traces_storage.span_store(&config.storage.path));
     config_warnings::log(&config, &ignored, &overrides, &ports, &udp_ports);
     let health = Health::new(intake.shutdown.clone());
     let readiness = Readiness::new(health.clone());
@@ -319,6 +323,7 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
             whole: config.shutdown_deadline,
         },
         tenant_deletion,
+        span_store: store_config,
         overrides_store: config.overrides.user_configurable_overrides.client,
         storage: config.storage.path,
         data_dirs,
