@@ -27,7 +27,13 @@ fn the_shop_is_at_one_address_until_the_demo_is_ended() -> anyhow::Result<()> {
             Ok(())
         })
         .await?;
-        for part in ["This is a quick build", "  http://127.0.0.1:3200/\n"] {
+        let traces = text_of(client().get("http://127.0.0.1:3200/query?q=%7B%7D")).await?;
+        ensure!(traces.contains("/trace?id="), "{traces}");
+        for part in [
+            "This is a quick build",
+            "/data/recent-spans, up to 1.0 GiB",
+            "  http://127.0.0.1:3200/\n",
+        ] {
             ensure!(demo.log().contains(part), "{}", demo.log());
         }
         demo.signal("INT").await?;

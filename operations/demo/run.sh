@@ -10,6 +10,16 @@ set -m
 binaries=${SPANMILL_BIN_DIR:?must be the directory of spanmill and spangen}
 binaries=$(cd "$binaries" && pwd)
 page=http://127.0.0.1:3200/
+shop=$(cd "$(dirname "$0")" && pwd)/shop.yaml
+# In seconds. The verdict needs two and a half healthy minutes. An incident lasts half of the interval.
+first=160 interval=180
+# In the order of the incidents in shop.yaml.
+questions=(
+  'Some orders fail. What do they have in common?'
+  'Product pages are slow. Which statement needs an index?'
+  'Nobody can buy anything. What has stopped?'
+  'Some orders take seconds. Whose?'
+)
 
 directory=$(mktemp -d "${TMPDIR:-/tmp}/spanmill-demo.XXXXXX")
 spanmill='' spangen=''
@@ -44,8 +54,8 @@ until grep -q '^ready$' spanmill.out; do
   fi
   sleep 0.1
 done
-grep '^This is a quick build' spanmill.out || true
-"$binaries/spangen" --incidents 3m --incident 'errors in payments' --incident 'slow database' \
+grep -e '^This is a quick build' -e '^Recent spans are stored' spanmill.out || true
+"$binaries/spangen" --topology "$shop" --first-incident "${first}s" --incidents "${interval}s" \
   --quiet >spangen.log 2>&1 &
 spangen=$!
 
@@ -53,12 +63,28 @@ cat <<WHERE
 
   $page
 
-The map shows a small web shop. After 15 seconds something breaks, and then every three
-minutes: find out what. Ctrl-C stops the demo.
+The map shows a small web shop. For two and a half minutes spanmill learns what is usual:
+meanwhile, select a service and open one of its traces. Then something breaks every three
+minutes, with four different causes. Ctrl-C stops the demo.
+
 WHERE
 
-# Waits until one of them stops, or for a signal.
-wait -n "$spanmill" "$spangen" || true
+# Announces the start and the end of each incident, until one of the processes stops.
+SECONDS=0 changes=0
+while kill -0 "$spanmill" 2>/dev/null && kill -0 "$spangen" 2>/dev/null; do
+  if ((SECONDS >= first + changes * interval / 2)); then
+    if ((changes % 2 == 0)); then
+      echo "$(date +%T)  ${questions[changes / 2 % ${#questions[@]}]}"
+      echo '          The map names the origin within about a minute. Then click "Why?".'
+    else
+      echo "$(date +%T)  Repaired. The problem ends within a minute, and stays listed below the map."
+    fi
+    changes=$((changes + 1))
+  fi
+  # In the foreground, sleep would get Ctrl-C instead of this script.
+  sleep 1 &
+  wait $!
+done
 if kill -0 "$spanmill" 2>/dev/null; then
   fail 'spangen has stopped' spangen.log
 fi

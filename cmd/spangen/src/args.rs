@@ -63,6 +63,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", value_parser = parse_interval, help_heading = "Traces", conflicts_with = "profile")]
     pub(crate) incidents: Option<Duration>,
 
+    /// Start the first incident after this time instead
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, help_heading = "Traces", requires = "incidents")]
+    pub(crate) first_incident: Option<Duration>,
+
     /// Simulate only the incident with this name. Can be repeated [default: all]
     #[arg(
         long,

@@ -12,6 +12,8 @@ pub(crate) struct Workloads {
     usual: Workload,
     /// Names of incidents, each with its workload.
     incidents: Vec<(String, Workload)>,
+    /// The time before the first incident.
+    first: Duration,
     /// The time from the start of one incident to the start of the next.
     every: Duration,
 }
@@ -22,19 +24,25 @@ impl Workloads {
         Self {
             usual,
             incidents: Vec::new(),
+            first: Duration::ZERO,
             every: Duration::MAX,
         }
     }
 
-    /// Adds incidents. They start one after the other, at intervals of `every`.
-    pub(crate) fn with_incidents(mut self, all: Vec<(String, Workload)>, every: Duration) -> Self {
-        (self.incidents, self.every) = (all, every);
+    /// Adds incidents. They start one after the other, from `first` on at intervals of `every`.
+    pub(crate) fn with_incidents(
+        mut self,
+        all: Vec<(String, Workload)>,
+        first: Duration,
+        every: Duration,
+    ) -> Self {
+        (self.incidents, self.first, self.every) = (all, first, every);
         self
     }
 
     /// Returns the workload for a time since the start of the run.
     pub(crate) fn at(&mut self, elapsed: Duration) -> &mut Workload {
-        let index = current_incident(self.every, self.incidents.len(), elapsed);
+        let index = current_incident(self.first, self.every, self.incidents.len(), elapsed);
         match index.and_then(|index| self.incidents.get_mut(index).expected()) {
             Some((_, workload)) => workload,
             None => &mut self.usual,
@@ -43,17 +51,21 @@ impl Workloads {
 
     /// Returns the name of the current incident.
     pub(crate) fn incident(&self, elapsed: Duration) -> Option<&str> {
-        let index = current_incident(self.every, self.incidents.len(), elapsed)?;
+        let index = current_incident(self.first, self.every, self.incidents.len(), elapsed)?;
         let (name, _) = self.incidents.get(index).expected()?;
         Some(name)
     }
 }
 
-/// Returns the index of the current incident, of `count` in total. The first starts after a twelfth of
-/// the interval, and each lasts half of it.
-fn current_incident(every: Duration, count: usize, elapsed: Duration) -> Option<usize> {
+/// Returns the index of the current incident, of `count` in total. Each lasts half of the interval.
+fn current_incident(
+    first: Duration,
+    every: Duration,
+    count: usize,
+    elapsed: Duration,
+) -> Option<usize> {
     let every = every.as_nanos();
-    let since_first = elapsed.as_nanos().checked_sub(every / 12)?;
+    let since_first = elapsed.checked_sub(first)?.as_nanos();
     let index = since_first.checked_div(every)?.checked_rem(count as u128)?;
     (since_first % every < every / 2).then_some(index as usize)
 }
@@ -79,12 +91,12 @@ mod tests {
         for (seconds, want) in cases {
             let elapsed = Duration::from_secs(seconds);
             assert_eq!(
-                current_incident(every, 2, elapsed),
+                current_incident(every / 12, every, 2, elapsed),
                 want,
                 "after {seconds} s"
             );
             assert_eq!(
-                current_incident(every, 0, elapsed),
+                current_incident(every / 12, every, 0, elapsed),
                 None,
                 "without incidents"
             );

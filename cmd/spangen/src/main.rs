@@ -225,7 +225,8 @@ fn workloads(args: &Args, scatter: &Scatter) -> anyhow::Result<Workloads> {
         .filter(|(name, _)| args.incident.is_empty() || args.incident.contains(name))
         .map(|(name, topology)| (name, workload(Source::Topology(topology))))
         .collect();
-    Ok(Workloads::new(workload(source)).with_incidents(incidents, every))
+    let first = args.first_incident.unwrap_or(every / 12);
+    Ok(Workloads::new(workload(source)).with_incidents(incidents, first, every))
 }
 
 /// Prints the progress: on a terminal one line that is updated, otherwise a new line every 5 s.

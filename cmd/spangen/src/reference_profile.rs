@@ -203,6 +203,7 @@ impl ReferenceProfile {
             end: time.end,
             overrun: None,
             callee: None,
+            exception: None,
             attributes: attributes(kind, ordinal, peer, failed),
         }
     }

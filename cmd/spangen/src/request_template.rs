@@ -211,6 +211,13 @@ fn encode_span(span: &Span, trace: u32, index: u32, first: u32, trace_end: u64) 
     let later = |overrun: Duration| Content::Later(overrun.as_nanos() as u64);
     message.placeholder_fixed64(8, span.overrun.map_or(time(span.end), later));
     encode_attributes(&mut message, 9, &span.attributes);
+    if let Some(attributes) = &span.exception {
+        let mut event = Message::default();
+        event.placeholder_fixed64(1, time(span.end));
+        event.bytes(2, b"exception");
+        encode_attributes(&mut event, 3, attributes);
+        message.message(11, &event);
+    }
     if let Some(text) = span.failure {
         let mut status = Message::default();
         status.bytes(2, text.as_bytes());

@@ -36,6 +36,9 @@ pub(crate) struct Topology {
     incidents: Vec<incident::Incident>,
     /// Whether HTTP client spans name the service that they call in `peer.service`.
     peer_service: bool,
+    /// The values of `customer.id`. Each trace has one of them.
+    customers: Vec<String>,
+    fault: Option<incident::Fault>,
     scanner: Option<Scanner>,
     /// The age of all spans when they are sent.
     delay: Duration,
@@ -123,6 +126,7 @@ enum Callee {
     Query {
         database: usize,
         query: String,
+        statement: Option<String>,
     },
     Request {
         api: usize,

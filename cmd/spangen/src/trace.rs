@@ -82,6 +82,8 @@ pub(crate) struct Span {
     /// For the client span of a call to a service: the index of a resource of that service. It is not
     /// sent; the ground truth needs it if the call has no server span.
     pub(crate) callee: Option<usize>,
+    /// The attributes of an event `exception` at the end of the span.
+    pub(crate) exception: Option<Attributes>,
     /// The attributes of the span.
     pub(crate) attributes: Attributes,
 }

@@ -41,6 +41,7 @@ fn span(resource: usize, parent: Option<usize>, kind: Kind, start: u64, end: u64
         end,
         overrun: None,
         callee: None,
+        exception: None,
         attributes: Attributes::new(),
     }
 }

@@ -142,6 +142,7 @@ fn span(resource: usize, parent: Option<usize>, start: u64, end: u64) -> Span {
         end,
         overrun: None,
         callee: None,
+        exception: None,
         attributes: vec![("http.request.method", "GET".into()), ("n", 0_i64.into())],
     }
 }

@@ -259,6 +259,9 @@ fn mistakes_are_named_with_their_place() {
         ),
         (incident(""), "incident x: at: must name"),
         (incident("delay: 1s, errors: 5"), "at: must name"),
+        (incident("at: a, customer: b"), "b is not in customers"),
+        (incident("at: b, version: v2"), "need a service"),
+        (incident("at: a, exception: b"), "must be TYPE: MESSAGE"),
         (incident("delay: 2days"), "at most 24h"),
         (incident("scanner: 101"), "from 0 to 100"),
         (

@@ -23,6 +23,8 @@ struct TopologyFile {
     namespace: String,
     #[serde(default)]
     peer_service: bool,
+    #[serde(default)]
+    customers: Vec<String>,
     services: Vec<ServiceEntry>,
     #[serde(default)]
     databases: Vec<DatabaseEntry>,
@@ -71,6 +73,7 @@ struct OperationEntry {
 struct CallEntry {
     to: String,
     operation: Option<String>,
+    statement: Option<String>,
     #[serde(default = "hundred")]
     percent: f64,
 }
@@ -163,6 +166,8 @@ pub(super) fn read(text: &str) -> anyhow::Result<Topology> {
         entries: Vec::new(),
         incidents: file.incidents.clone(),
         peer_service: file.peer_service,
+        customers: file.customers.clone(),
+        fault: None,
         scanner: None,
         delay: Duration::ZERO,
     };
@@ -360,6 +365,10 @@ impl CallEntry {
         queues: &Names<'_>,
     ) -> anyhow::Result<Callee> {
         let to = self.to.as_str();
+        ensure!(
+            self.statement.is_none() || databases.contains_key(to),
+            "{place}: only a call to a database has a statement"
+        );
         if let Some(queue) = queues.get(to) {
             return Ok(Callee::Queue(*queue));
         }
@@ -368,7 +377,11 @@ impl CallEntry {
         };
         if let Some(&database) = databases.get(to) {
             let query = wanted.clone();
-            return Ok(Callee::Query { database, query });
+            return Ok(Callee::Query {
+                database,
+                query,
+                statement: self.statement.clone(),
+            });
         }
         if let Some(&api) = apis.get(to) {
             let Some((method, route)) = method_and_route(wanted) else {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 use telemetry::Expected as _;
 
 use super::{
@@ -25,6 +26,7 @@ const NOT_FOUND: Duration = Duration::from_millis(1);
 struct TraceGenerator<'a> {
     topology: &'a Topology,
     random: &'a mut StdRng,
+    customer: Option<&'a str>,
     spans: Trace,
 }
 
@@ -47,10 +49,11 @@ struct CallResult {
 pub(super) fn generate(topology: &Topology, operation: usize, random: &mut StdRng) -> Trace {
     let mut generator = TraceGenerator {
         topology,
+        customer: topology.customers.choose(random).map(String::as_str),
         random,
         spans: Trace::new(),
     };
-    generator.run(&topology.operations[operation], None, 0);
+    generator.run(operation, None, 0);
     generator.spans
 }
 
@@ -67,6 +70,7 @@ pub(super) fn scan(topology: &Topology, service: usize, random: &mut StdRng) -> 
     let end = log_normal(NOT_FOUND, 0.4, random);
     let mut generator = TraceGenerator {
         topology,
+        customer: None,
         random,
         spans: Trace::new(),
     };
@@ -95,6 +99,7 @@ impl<'a> TraceGenerator<'a> {
             end: start.at,
             overrun: None,
             callee: None,
+            exception: None,
             attributes: Attributes::new(),
         });
         self.spans.len() - 1
@@ -115,8 +120,9 @@ impl<'a> TraceGenerator<'a> {
     }
 
     /// Simulates an operation on a random instance of its service.
-    fn run(&mut self, operation: &Operation, parent: Option<usize>, at: u64) -> CallResult {
-        let instances = &self.topology.services[operation.service].instances;
+    fn run(&mut self, operation: usize, parent: Option<usize>, at: u64) -> CallResult {
+        let service = self.topology.operations[operation].service;
+        let instances = &self.topology.services[service].instances;
         let resource = self.random.random_range(instances.clone());
         self.run_on(
             operation,
@@ -129,7 +135,11 @@ impl<'a> TraceGenerator<'a> {
     }
 
     /// Simulates half of an operation's own work, its calls one after the other, and the other half.
-    fn run_on(&mut self, operation: &Operation, start: Start) -> CallResult {
+    fn run_on(&mut self, index: usize, start: Start) -> CallResult {
+        let operation = &self.topology.operations[index];
+        let fault = self.topology.fault.as_ref();
+        let faulty = fault.and_then(|fault| fault.work(index, start.resource, self.customer));
+        let work = faulty.unwrap_or(operation.work);
         let protocol = &operation.protocol;
         let name = match protocol {
             Protocol::Consumes { queue } => {
@@ -138,16 +148,16 @@ impl<'a> TraceGenerator<'a> {
             _ => protocol.title(),
         };
         let span = self.begin(start, protocol.kind(), protocol.scope(), name);
-        let own = operation.work.sample(self.random) / 2;
+        let own = work.sample(self.random) / 2;
         let mut next = Start {
             resource: start.resource,
             parent: Some(span),
             at: start.at + own,
         };
-        let mut failure = operation
-            .work
-            .fails(self.random)
-            .then_some("internal error");
+        let mut failure = work.fails(self.random).then_some("internal error");
+        if failure.is_some() && faulty.is_some() {
+            self.spans[span].exception = fault.and_then(|fault| fault.exception.clone());
+        }
         for call in &operation.calls {
             if failure.is_none() && self.random.random::<f64>() < call.probability {
                 let ended = self.call(&call.to, next);
@@ -155,17 +165,28 @@ impl<'a> TraceGenerator<'a> {
                 failure = ended.failed.then_some("a call failed");
             }
         }
-        let attributes = self.attributes(operation, failure.is_some());
+        let mut attributes = self.attributes(operation, failure.is_some());
+        attributes.extend(
+            self.customer
+                .map(|customer| ("customer.id", customer.to_owned().into())),
+        );
         self.end(span, next.at + own, failure, attributes)
     }
 
     fn call(&mut self, to: &Callee, start: Start) -> CallResult {
         let topology = self.topology;
         match to {
-            Callee::Operation(callee) => self.call_operation(&topology.operations[*callee], start),
-            Callee::Query { database, query } => {
-                self.query(&topology.databases[*database], query, start)
-            }
+            Callee::Operation(callee) => self.call_operation(*callee, start),
+            Callee::Query {
+                database,
+                query,
+                statement,
+            } => self.query(
+                &topology.databases[*database],
+                query,
+                statement.as_deref(),
+                start,
+            ),
             Callee::Request { api, method, route } => {
                 self.request(&topology.apis[*api], method, route, start)
             }
@@ -173,10 +194,11 @@ impl<'a> TraceGenerator<'a> {
         }
     }
 
-    fn call_operation(&mut self, operation: &Operation, start: Start) -> CallResult {
+    fn call_operation(&mut self, index: usize, start: Start) -> CallResult {
+        let operation = &self.topology.operations[index];
         let protocol = &operation.protocol;
         if let Protocol::Internal { .. } = protocol {
-            return self.run_on(operation, start);
+            return self.run_on(index, start);
         }
         let half = log_normal(NETWORK, 0.4, self.random) / 2;
         let client = self.begin(
@@ -193,7 +215,7 @@ impl<'a> TraceGenerator<'a> {
         };
         let (end, outcome) = match operation.work.outage {
             None => {
-                let served = self.run_on(operation, server);
+                let served = self.run_on(index, server);
                 (served.at + half, Outcome::of_response(served.failed))
             }
             Some(Outage::Down) => (server.at + half, Outcome::Refused),
@@ -211,14 +233,21 @@ impl<'a> TraceGenerator<'a> {
         self.end(client, end, outcome.failure(), attributes)
     }
 
-    fn query(&mut self, to: &Database, query: &str, start: Start) -> CallResult {
+    fn query(
+        &mut self,
+        to: &Database,
+        query: &str,
+        statement: Option<&str>,
+        start: Start,
+    ) -> CallResult {
         let span = self.begin(start, Kind::Client, scope::DATABASE, query.to_owned());
         let (duration, outcome) = self.without_spans(&to.work);
         let failure = match outcome {
             Outcome::Error => Some("canceling statement due to statement timeout"),
             _ => outcome.failure(),
         };
-        let attributes = semconv::database(&to.system, &to.database, &to.name, query, outcome);
+        let mut attributes = semconv::database(&to.system, &to.database, &to.name, query, outcome);
+        attributes.extend(statement.map(|text| ("db.query.text", text.to_owned().into())));
         self.end(span, start.at + duration, failure, attributes)
     }
 
@@ -249,10 +278,9 @@ impl<'a> TraceGenerator<'a> {
         let producer = self.begin(start, Kind::Producer, scope::MESSAGING, name);
         let end = start.at + log_normal(PUBLISH, 0.4, self.random);
         for consumer in &queue.consumers {
-            let consumer = &topology.operations[*consumer];
-            if consumer.work.outage != Some(Outage::Down) {
+            if topology.operations[*consumer].work.outage != Some(Outage::Down) {
                 let received = end + log_normal(queue.delay, 0.6, self.random);
-                self.run(consumer, Some(producer), received);
+                self.run(*consumer, Some(producer), received);
             }
         }
         let attributes =

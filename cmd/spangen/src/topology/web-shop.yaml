@@ -14,13 +14,18 @@
 #     spread:  sigma of the log-normal distribution of the duration (default 0.5)
 #     errors:  percentage of failures, apart from failed calls (default 0)
 #     calls:   to: SERVICE, DATABASE, API or QUEUE; operation: name of the operation, the query of a
-#              database, or METHOD /route of an API; percent: probability of the call (default 100)
+#              database, or METHOD /route of an API; percent: probability of the call (default 100);
+#              statement: db.query.text of a query
+# customers: values of customer.id. Each trace has one, on the spans of its operations.
 # databases, apis, queues: called by services, but without own spans. An API's name is its host.
 # peer_service: true adds peer.service to HTTP calls between services. Otherwise client spans describe
 #            their target as the usual libraries of the service's language do.
 # incidents: faults for --incidents, one after the other. Each has a name, and some of
-#   at:        SERVICE, DATABASE or API, and optionally operation: one operation of the service, with
+#   at:        SERVICE, DATABASE or API, and optionally operation: one operation or query, with
 #     latency, errors: the values during the incident
+#     version: V       only the service's last instance has these values, and it runs this version
+#     customer: NAME   only this customer's requests to the service have them
+#     exception: "TYPE: MESSAGE"  an event on the service's spans that fail because of the incident
 #     down: true       connections are refused, and the service consumes no messages
 #     hang: TIME       callers give up after timeout (default 1s); the server span ends, and is sent,
 #                      TIME later
