@@ -78,6 +78,7 @@ mod traceql_cluster;
 mod traceql_grpc;
 mod traceql_object_storage;
 mod web_pages;
+mod why_page;
 
 /// A file that is not named above would run no test.
 #[test]

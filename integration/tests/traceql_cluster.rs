@@ -81,7 +81,13 @@ async fn check_queries(mut network: Network) -> anyhow::Result<()> {
     let values = get(querier, "/api/search/tag/service.name/values").await?;
     assert_eq!(values["tagValues"], serde_json::json!(["shop"]));
 
+    let why = querier.api("/why?service=shop&kind=failing&since_ms=0");
+    let page = text_of(client().get(&why)).await?;
+    assert!(page.contains("0 of 60 requests"), "{page}");
+
     g2.stop().await?;
+    let page = text_of(client().get(&why)).await?;
+    assert_eq!(page.matches("g2 is stopped").count(), 1, "{page}");
     let response = get(querier, COUNT).await?;
     assert_eq!(response["status"], "PARTIAL", "{response}");
     assert_eq!(

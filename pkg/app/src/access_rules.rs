@@ -37,7 +37,7 @@ const PAGES_OF_A_TENANT: [&str; 6] = [
 ];
 
 /// Pages about the spans of one tenant.
-const SPAN_PAGES: [&str; 2] = ["/query", "/trace"];
+const SPAN_PAGES: [&str; 3] = ["/query", "/trace", "/why"];
 
 /// Pages about all tenants.
 const PAGES_OF_ALL_TENANTS: [&str; 3] = ["/tenants", "/tenant", "/cluster"];

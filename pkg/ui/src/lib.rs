@@ -29,6 +29,7 @@ pub mod session;
 pub mod tenant;
 pub mod tenants;
 pub mod trace;
+pub mod why;
 mod yaml;
 
 pub use frame::{Frame, Page, SpanAccess};

@@ -33,7 +33,7 @@ impl PreparedQuery {
 pub const DEFAULT: &str = "{ } | rate() by (resource.service.name)";
 
 /// Writes text as a string of a query.
-pub(crate) fn quoted(text: &str) -> String {
+pub fn quoted(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
     for char in text.chars() {

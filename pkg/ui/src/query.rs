@@ -1,9 +1,9 @@
 //! The page for TraceQL queries over recent spans: an editor, examples, and the result as a chart,
 //! as found traces, or as a comparison.
 
-mod comparison;
+pub(crate) mod comparison;
 mod form;
-mod found;
+pub(crate) mod found;
 mod graph;
 mod problem;
 
@@ -72,7 +72,7 @@ impl Request {
     }
 
     /// Returns a link to another query over the same time.
-    fn link_to(&self, frame: &Frame, query: &str) -> Link {
+    pub(crate) fn link_to(&self, frame: &Frame, query: &str) -> Link {
         let step = Some(self.step.as_str()).filter(|step| !step.is_empty());
         let link = frame.link(Page::Query.path()).with("q", query);
         let link = match self.period {
@@ -137,14 +137,14 @@ fn result(frame: &Frame, request: &Request, response: &Response) -> Markup {
 }
 
 /// Renders how to store spans.
-fn not_stored(frame: &Frame) -> Markup {
+pub(crate) fn not_stored(frame: &Frame) -> Markup {
     html! {
         div.notice {
             strong { "Recent spans are not stored" }
             @if let Some(tenant) = frame.named_tenant() { " for the tenant " bdi { (tenant) } }
             ". "
             "With the processor " code { "local-blocks" } " spanmill keeps them for a limited time. Then you \
-            can search them here, look at traces, and calculate metrics after the fact."
+            can search them, look at traces, find the causes of problems, and calculate metrics after the fact."
         }
         h2 { "Switch it on" }
         p { "For all tenants, in the configuration of spanmill:" }

@@ -225,6 +225,12 @@ fn each_path_requires_the_access_for_its_data() {
         (
             ListenerKind::Api,
             get.clone(),
+            "/why",
+            RequiredAccess::OptionalTenant(Role::Spans),
+        ),
+        (
+            ListenerKind::Api,
+            get.clone(),
             "/query",
             RequiredAccess::OptionalTenant(Role::Spans),
         ),

@@ -94,6 +94,7 @@ impl Ui {
             .route("/send", get(send))
             .route("/query", get(span_pages::query))
             .route("/trace", get(span_pages::trace))
+            .route("/why", get(span_pages::why::page))
             .route("/choose-tenant", get(choose_tenant))
             .route("/api/v1/receivers", get(receivers))
             .merge(of_all_tenants)
@@ -121,6 +122,7 @@ pub(crate) fn admin_listener_notice(admin: String) -> Router {
         "/send",
         "/query",
         "/trace",
+        "/why",
         "/tenants",
         "/tenant",
         "/cluster",

@@ -1,4 +1,4 @@
-//! How selected spans differ from the others: the values of attributes that are more or less frequent
+//! How selected spans differ from the others: the values of attributes that are more frequent
 //! among them.
 
 use maud::{Markup, html};
@@ -18,7 +18,7 @@ pub struct Comparison {
     pub selected: u64,
     /// The number of the other spans.
     pub others: u64,
-    /// Values of attributes, in any order.
+    /// Values of attributes, the one that explains most first.
     pub differences: Vec<Difference>,
 }
 
@@ -37,34 +37,41 @@ pub struct Difference {
     pub query: Option<String>,
 }
 
-impl Difference {
-    fn size(&self) -> f64 {
-        (self.selected - self.others).abs()
-    }
-}
-
-/// Renders the largest differences.
+/// Renders the result of a query.
 pub(super) fn render(frame: &Frame, request: &Request, comparison: &Comparison) -> Markup {
-    let mut rows: Vec<_> = comparison.differences.iter().collect();
-    // A hundredth is noise, and most values are equally frequent.
-    rows.retain(|row| row.size() >= 0.01);
-    rows.sort_by(|one, other| other.size().total_cmp(&one.size()));
     html! {
         p.summary {
             (counted(comparison.selected, "selected span")) " compared with "
-            (counted(comparison.others, "other span")) ". Largest differences first."
+            (counted(comparison.others, "other span")) ". Shares are of all these spans, and the value \
+            that explains most comes first. Implied and rare values are left out."
         }
+        (table(frame, request, comparison, ["Selected", "Others"], MAX_ROWS))
+    }
+}
+
+/// Renders the first differences, below these headers for the two sides.
+pub(crate) fn table(
+    frame: &Frame,
+    request: &Request,
+    comparison: &Comparison,
+    [selected, others]: [&str; 2],
+    max_rows: usize,
+) -> Markup {
+    let rows = &comparison.differences;
+    html! {
         @if comparison.selected == 0 {
             p.nothing { "No span is selected in this time. Choose a longer time, or another selection." }
+        } @else if comparison.others == 0 {
+            p.nothing { "There are no other spans to compare them with." }
         } @else if rows.is_empty() {
-            p.nothing { "The selected spans have the same attributes as the others." }
+            p.nothing { "No version, instance or other attribute is clearly more frequent among these spans." }
         } @else {
             div.scroll { table.stacked.comparison {
                 thead { tr {
                     th scope="col" { "Attribute" } th scope="col" { "Value" }
-                    th scope="col" { "Selected" } th scope="col" { "Others" }
+                    th scope="col" { (selected) } th scope="col" { (others) }
                 } }
-                tbody { @for row in rows.into_iter().take(MAX_ROWS) { tr {
+                tbody { @for row in rows.iter().take(max_rows) { tr {
                     th scope="row" { bdi { (row.attribute) } }
                     td data-head="Value" {
                         @match &row.query {
@@ -72,10 +79,11 @@ pub(super) fn render(frame: &Frame, request: &Request, comparison: &Comparison) 
                             None => bdi { (row.value) },
                         }
                     }
-                    td data-head="Selected" { (bar(row.selected, "c1")) " " (percent(row.selected)) }
-                    td data-head="Others" { (bar(row.others, "c0")) " " (percent(row.others)) }
+                    td data-head=(selected) { (bar(row.selected, "c1")) " " (percent(row.selected)) }
+                    td data-head=(others) { (bar(row.others, "c0")) " " (percent(row.others)) }
                 } } }
             } }
+            @if rows.len() > max_rows { p.dim { "and " (rows.len() - max_rows) " more" } }
         }
     }
 }

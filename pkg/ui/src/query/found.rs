@@ -59,7 +59,6 @@ pub struct FoundSpan {
 /// Renders the traces.
 pub(super) fn render(frame: &Frame, found: &Traces) -> Markup {
     let traces = &found.traces;
-    let longest = traces.iter().map(|trace| trace.seconds).fold(0.0, f64::max);
     html! {
         @if traces.is_empty() {
             p.nothing { "No span matches in this time. Choose a longer time, or a wider filter." }
@@ -68,11 +67,15 @@ pub(super) fn render(frame: &Frame, found: &Traces) -> Markup {
                 (counted(traces.len() as u64, "trace"))
                 @if found.is_limited { ", the newest ones. There are more: make the time shorter to see others" }
             }
-            ol.found {
-                @for trace in traces { (self::trace(frame, trace, longest)) }
-            }
+            (list(frame, traces))
         }
     }
+}
+
+/// Renders traces with their matching spans.
+pub(crate) fn list(frame: &Frame, traces: &[FoundTrace]) -> Markup {
+    let longest = traces.iter().map(|trace| trace.seconds).fold(0.0, f64::max);
+    html! { ol.found { @for trace in traces { (self::trace(frame, trace, longest)) } } }
 }
 
 fn trace(frame: &Frame, trace: &FoundTrace, longest: f64) -> Markup {

@@ -136,28 +136,18 @@ fn found_spans_link_to_their_place_in_the_trace() {
 }
 
 #[test]
-fn comparison_lists_the_largest_differences_first() {
-    let difference = |value: &str, selected, others| Difference {
-        attribute: "span.http.route".to_owned(),
-        value: value.to_owned(),
-        selected,
-        others,
-        query: None,
-    };
-    let comparison = Comparison {
-        selected: 10,
-        others: 90,
-        differences: vec![
-            difference("/same", 0.5, 0.495),
-            difference("/some", 0.2, 0.1),
-            difference("/most", 0.0, 0.9),
-        ],
-    };
-    let page = page_of(&request("{ }"), Outcome::Comparison(comparison));
-    let place = |text: &str| page.find(text);
-    assert!(
-        place("/most") < place("/some") && place("/most").is_some(),
-        "{page}"
-    );
-    assert_eq!(place("/same"), None);
+fn comparison_without_differences_says_why() {
+    for (selected, others, want) in [
+        (0, 9, "No span is selected"),
+        (9, 0, "no other spans"),
+        (9, 9, "clearly more frequent"),
+    ] {
+        let comparison = Comparison {
+            selected,
+            others,
+            differences: Vec::new(),
+        };
+        let page = page_of(&request("{ }"), Outcome::Comparison(comparison));
+        assert!(page.contains(want), "{page}");
+    }
 }

@@ -1,8 +1,10 @@
-//! Serves the pages about recent spans: `/query` and `/trace`.
+//! Serves the pages about recent spans: `/query`, `/trace` and `/why`.
 
+mod differences;
 mod narrower_queries;
 mod query_results;
 mod trace_content;
+pub(super) mod why;
 
 use std::slice;
 use std::time::Duration;
@@ -345,7 +347,11 @@ impl Ui {
         let mut parameters = vec![("q", request.query.clone())];
         parameters.extend(period.seconds());
         Ok(QueryResult {
-            outcome: Outcome::Comparison(query_results::comparison(&request.query, &answer.result)),
+            outcome: Outcome::Comparison(differences::comparison(
+                &request.query,
+                &answer.result,
+                &answer.result,
+            )),
             incomplete: answer.incomplete,
             api: Some(("/api/metrics/query", parameters)),
         })

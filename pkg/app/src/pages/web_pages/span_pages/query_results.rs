@@ -1,19 +1,16 @@
 //! Results of queries as the page shows them.
 
-use std::collections::HashMap;
+use std::fmt::Display;
 
-use traceql::ast::{BinaryOperator, Body, Expr, Field, Function, Intrinsic, MetricsExpr, Pipeline};
-use traceql::results::{FoundSpan, Label, ResultSet, SearchResult};
+use traceql::ast::{BinaryOperator, Expr, Field, Function, Intrinsic, MetricsExpr};
+use traceql::results::{FoundSpan, ResultSet, SearchResult};
 use traceql::{TimeRange, Value};
-use ui::query::{Comparison, Difference, Exemplar, Graph, Series, Traces, Unit};
+use ui::query::{Exemplar, Graph, Series, Traces, Unit};
 
-use super::narrower_queries::{metrics_query, of_selection, of_series};
+use super::narrower_queries::of_series;
 
 /// The label with the metric name.
 const NAME_LABEL: &str = "__name__";
-
-/// The label with the role of a series of `compare()`.
-const META_TYPE: &str = "__meta_type";
 
 /// Returns a value as people read it.
 pub(super) fn text_of(value: &Value) -> String {
@@ -99,77 +96,12 @@ pub(super) fn graph(expression: &MetricsExpr, result: &ResultSet, range: &TimeRa
     }
 }
 
-/// Returns the differences that `compare()` found. Each attribute has its own totals.
-pub(super) fn comparison(query: &str, result: &ResultSet) -> Comparison {
-    let mut totals: HashMap<(&str, &str), f64> = HashMap::new();
-    let mut values: Vec<(&Label, [f64; 2])> = Vec::new();
-    let mut places: HashMap<(&str, String), usize> = HashMap::new();
-    for series in &result.series {
-        let kind = series.labels.iter().find(|label| *label.key == *META_TYPE);
-        let attribute = series.labels.iter().find(|label| *label.key != *META_TYPE);
-        let (Some(Value::String(kind)), Some(attribute)) =
-            (kind.map(|kind| &kind.value), attribute)
-        else {
-            continue;
-        };
-        let count: f64 = series.samples.iter().map(|sample| sample.value).sum();
-        let side = match &**kind {
-            "selection" => 0,
-            "baseline" => 1,
-            total => {
-                totals.insert((total, &attribute.key), count);
-                continue;
-            }
-        };
-        let key = (
-            &*attribute.key,
-            Expr::Literal(attribute.value.clone()).to_string(),
-        );
-        let place = *places.entry(key).or_insert(values.len());
-        if place == values.len() {
-            values.push((attribute, [0.0; 2]));
-        }
-        if let Some(count_of_side) = values
-            .get_mut(place)
-            .and_then(|(_, counts)| counts.get_mut(side))
-        {
-            *count_of_side += count;
-        }
-    }
-    let total = |kind: &'static str, key: &str| totals.get(&(kind, key)).copied().unwrap_or(0.0);
-    let largest = |kind: &str| {
-        let own = totals.iter().filter(|((own, _), _)| *own == kind);
-        own.map(|(_, count)| *count).fold(0.0, f64::max)
-    };
-    let parsed = traceql::parse(query).ok();
-    let asked = parsed.as_ref().and_then(|query| match &query.body {
-        Body::Metrics(expression) => metrics_query(expression),
-        Body::Spans(_) => None,
-    });
-    let (selected, others) = (largest("selection_total"), largest("baseline_total"));
-    let differences = values.into_iter().map(|(label, [selection, baseline])| {
-        let share = |count: f64, total: f64| if total > 0.0 { count / total } else { 0.0 };
-        Difference {
-            attribute: label.key.to_string(),
-            value: text_of(&label.value),
-            selected: share(selection, total("selection_total", &label.key)),
-            others: share(baseline, total("baseline_total", &label.key)),
-            query: asked.and_then(|asked| of_selection(asked, &label.key, &label.value)),
-        }
-    });
-    Comparison {
-        selected: selected as u64,
-        others: others as u64,
-        differences: differences.collect(),
-    }
-}
-
 /// The result of a search with the fields that the page needs.
 pub(super) struct FoundTraces(pub(super) SearchResult);
 
 impl FoundTraces {
     /// Returns the query for a search: it also returns name, service and status of each span.
-    pub(super) fn query(spans: &Pipeline) -> String {
+    pub(super) fn query(spans: &impl Display) -> String {
         format!("{spans} | select(name, status, resource.service.name)")
     }
 

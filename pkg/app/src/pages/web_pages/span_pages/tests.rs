@@ -127,44 +127,63 @@ fn examples_can_be_run_as_searches() {
 }
 
 #[test]
-fn comparison_has_shares_of_both_sides() {
-    let series = |kind: &str, value: &str, count: f64| Series {
-        labels: vec![
-            Label {
-                key: "__meta_type".into(),
-                value: Value::String(kind.into()),
-            },
-            Label {
-                key: "name".into(),
-                value: Value::String(value.into()),
-            },
-        ],
-        samples: vec![Sample {
-            timestamp_ms: 1,
-            value: count,
-        }],
-        exemplars: Vec::new(),
+fn comparison_ranks_shares_of_all_spans_without_implied_and_rare_values() {
+    let label = |key: &str, value: &str| Label {
+        key: key.into(),
+        value: Value::String(value.into()),
     };
-    let result = ResultSet {
-        series: vec![
-            series("selection_total", "nil", 4.0),
-            series("baseline_total", "nil", 10.0),
-            series("selection", "pay", 3.0),
-            series("baseline", "pay", 1.0),
-        ],
-        missing_series: None,
-    };
+    let mut result = ResultSet::default();
+    for (suffix, key, value, counts) in [
+        ("_total", "status", "nil", [40.0, 1_000.0]),
+        ("_total", "span.rpc.system", "nil", [20.0, 100.0]),
+        ("", "span.rpc.system", "grpc", [20.0, 100.0]),
+        ("", "name", "pay", [30.0, 100.0]),
+        ("", "name", "rarer", [10.0, 900.0]),
+        ("", "status", "error", [40.0, 0.0]),
+        ("", "span.error.type", "500", [40.0, 0.0]),
+        ("", "span.client.port", "50123", [20.0, 0.0]),
+        ("", "span.order.id", "unique", [2.0, 0.0]),
+        ("", "span.http.url", "nil", [40.0, 0.0]),
+        ("", "resource.zone", "chance", [24.0, 500.0]),
+    ] {
+        for (side, count) in ["selection", "baseline"].into_iter().zip(counts) {
+            result.series.push(Series {
+                labels: vec![
+                    label("__meta_type", &format!("{side}{suffix}")),
+                    label(key, value),
+                ],
+                samples: vec![Sample {
+                    timestamp_ms: 1,
+                    value: count,
+                }],
+                exemplars: Vec::new(),
+            });
+        }
+    }
     let query = "{ kind = server } | compare({ status = error })";
-    let comparison = query_results::comparison(query, &result);
-    assert_eq!((comparison.selected, comparison.others), (4, 10));
-    let want = Difference {
-        attribute: "name".to_owned(),
-        value: "pay".to_owned(),
-        selected: 0.75,
+    let comparison = differences::comparison(query, &result, &result);
+    assert_eq!((comparison.selected, comparison.others), (40, 1_000));
+    let want = |attribute: &str, value: &str, selected| Difference {
+        attribute: attribute.to_owned(),
+        value: value.to_owned(),
+        selected,
         others: 0.1,
-        query: Some("{ kind = server && (status = error && name = \"pay\") }".to_owned()),
+        query: Some(format!(
+            "{{ kind = server && (status = error && {attribute} = {value:?}) }}"
+        )),
     };
-    assert_eq!(comparison.differences, [want]);
+    assert_eq!(
+        comparison.differences,
+        [
+            want("name", "pay", 0.75),
+            want("span.rpc.system", "grpc", 0.5)
+        ]
+    );
+
+    // That the spans of an endpoint fail is news.
+    let by_name = differences::comparison("{ } | compare({ span:name = `pay` })", &result, &result);
+    let values: Vec<_> = by_name.differences.iter().map(|row| &row.value).collect();
+    assert_eq!(values, ["error", "500", "grpc"]);
 }
 
 #[test]

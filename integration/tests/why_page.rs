@@ -1,0 +1,330 @@
+//! `/why` shows the cause of each kind of problem, also if the origin has no spans.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a test fails by panicking"
+)]
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use reqwest::Url;
+use serde_json::{Value, json};
+use spanmill_integration::Spanmill;
+use spanmill_integration::http::{client, text_of};
+use spanmill_integration::spangen::Spangen;
+
+const STORED: &str =
+    "overrides: {defaults: {metrics_generator: {processors: [span-metrics, local-blocks]}}}";
+const SHOP: &str = concat!(
+    "--topology=",
+    env!("CARGO_MANIFEST_DIR"),
+    "/../operations/demo/shop.yaml"
+);
+
+const SERVER: u8 = 2;
+const CLIENT: u8 = 3;
+const CONSUMER: u8 = 5;
+
+fn now() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap()
+}
+
+fn attributes(pairs: &Value) -> Value {
+    let pairs = pairs.as_object().into_iter().flatten();
+    pairs
+        .map(|(key, value)| json!({"key": key, "value": {"stringValue": value}}))
+        .collect()
+}
+
+/// Sends 40 traces before a problem and 40 during it, and returns its start. Each is a chain of spans.
+async fn stage(
+    spanmill: &Spanmill,
+    trace: impl Fn(bool, u64) -> Value,
+) -> anyhow::Result<Duration> {
+    let now = now();
+    let mut resources = Vec::new();
+    for number in 0..80 {
+        let is_during = number >= 40;
+        let start = now - Duration::from_secs(if is_during { 30 } else { 120 });
+        for (depth, span) in trace(is_during, number)
+            .as_array()
+            .unwrap()
+            .iter()
+            .enumerate()
+        {
+            let end = start + Duration::from_millis(span["ms"].as_u64().unwrap_or(5));
+            let resource = json!({"service.name": span["service"], "service.version": span["version"].as_str().unwrap_or("v1")});
+            resources.push(json!({
+                "resource": {"attributes": attributes(&resource)},
+                "scopeSpans": [{"spans": [{
+                    "traceId": format!("{:030x}{number:02x}", now.as_nanos()),
+                    "spanId": format!("{:016x}", depth + 1),
+                    "parentSpanId": if depth == 0 { String::new() } else { format!("{depth:016x}") },
+                    "name": span["name"],
+                    "kind": span["kind"],
+                    "startTimeUnixNano": start.as_nanos().to_string(),
+                    "endTimeUnixNano": end.as_nanos().to_string(),
+                    "attributes": attributes(&span["attributes"]),
+                    "status": span["error"].as_str().map_or(json!({}), |text| json!({"code": 2, "message": text})),
+                }]}],
+            }));
+        }
+    }
+    let request = client().post(Url::parse(&spanmill.otlp_http())?.join("/v1/traces")?);
+    let request = request.header("Content-Type", "application/json");
+    text_of(request.body(json!({"resourceSpans": resources}).to_string())).await?;
+    Ok(now - Duration::from_secs(60))
+}
+
+/// Returns the page, after checking that each of its links leads to spans.
+async fn why(
+    spanmill: &Spanmill,
+    service: &str,
+    kind: &str,
+    since: Duration,
+) -> anyhow::Result<String> {
+    let since_ms = since.as_millis().to_string();
+    let parameters = [
+        ("service", service),
+        ("kind", kind),
+        ("since_ms", &since_ms),
+    ];
+    let url = Url::parse_with_params(&spanmill.api("/why"), parameters)?;
+    let page = text_of(client().get(url)).await?;
+    assert!(!page.contains("Partial result"), "{page}");
+    for link in page.split('"').filter(|text| text.starts_with("/query?q=")) {
+        let found = text_of(client().get(spanmill.api(&link.replace("&amp;", "&")))).await?;
+        assert!(found.contains("/trace?id="), "{link}");
+    }
+    Ok(page)
+}
+
+/// Returns the text of each row of a section.
+fn rows(page: &str, id: &str) -> Vec<String> {
+    let section = page
+        .split(&format!("<section id=\"{id}\""))
+        .nth(1)
+        .unwrap_or_default();
+    let rows = section
+        .split("</table>")
+        .next()
+        .unwrap()
+        .split("<tr>")
+        .skip(2);
+    let text = |row: &str| {
+        let texts = row.split('<').filter_map(|tag| tag.split_once('>'));
+        let words: Vec<_> = texts
+            .flat_map(|(_, text)| text.split_whitespace())
+            .collect();
+        words.join(" ")
+    };
+    rows.map(text).collect()
+}
+
+#[track_caller]
+fn assert_rows(page: &str, id: &str, starts: &[&str]) {
+    let rows = rows(page, id);
+    let fits = rows
+        .iter()
+        .zip(starts)
+        .all(|(row, start)| row.starts_with(start));
+    assert!(fits && rows.len() == starts.len(), "{rows:?}");
+}
+
+#[tokio::test]
+async fn errors_are_grouped_where_they_start_and_names_stay_text() -> anyhow::Result<()> {
+    const NAME: &str = "<b>\"pay\\ } || (";
+    let spanmill = Spanmill::builder().config(STORED).start().await?;
+    let since = stage(&spanmill, |is_during, number| {
+        let passed_on = is_during.then_some("passed on");
+        let version = if is_during { "v2" } else { "v1" };
+        json!([
+            {"service": "web", "name": "beyond the queue", "kind": SERVER},
+            {"service": "worker", "name": "process", "kind": CONSUMER, "error": passed_on},
+            {"service": NAME, "name": "charge", "kind": SERVER, "error": passed_on, "version": version},
+            {"service": NAME, "name": "parse", "kind": 1, "error": is_during.then(|| format!("<b> order {number}"))},
+        ])
+    }).await?;
+    let page = why(&spanmill, NAME, "failing", since).await?;
+    assert!(
+        !page.contains("<b>") && page.contains("40 of 40 requests"),
+        "{page}"
+    );
+    assert_rows(&page, "errors", &["&lt;b&gt; order"]);
+    assert!(rows(&page, "errors")[0].ends_with("parse 40"), "{page}");
+    assert_rows(&page, "differences", &["resource.service.version v2 100"]);
+    assert_rows(&page, "affected", &["charge"]);
+    assert_rows(&page, "callers", &["process worker 40 40"]);
+    spanmill.stop().await.map(drop)
+}
+
+#[tokio::test]
+async fn systems_without_spans_are_explained_by_their_callers() -> anyhow::Result<()> {
+    let spanmill = Spanmill::builder().config(STORED).start().await?;
+    for (node, target) in [
+        (
+            "postgresql/shop@db",
+            json!({"db.system.name": "postgresql", "db.namespace": "shop|public", "server.address": "db"}),
+        ),
+        (
+            "postgresql/other@db",
+            json!({"db.system": "postgresql", "db.name": "other", "net.peer.name": "db"}),
+        ),
+        (
+            "redis@cache:6380",
+            json!({"db.system": "redis", "server.address": "cache", "server.port": "6380"}),
+        ),
+        ("mssql", json!({"db.system.name": "microsoft.sql_server"})),
+        (
+            "cards.example.org",
+            json!({"server.address": "cards.example.org"}),
+        ),
+        (
+            "cards.example",
+            json!({"http.url": "https://cards.example/v1?a=b"}),
+        ),
+        ("ledger", json!({"peer.service": "ledger"})),
+        ("unknown", json!({})),
+    ] {
+        let since = stage(&spanmill, |is_during, _| {
+            json!([{"service": "web", "name": "call", "kind": CLIENT, "attributes": target, "error": is_during.then_some(node)}])
+        }).await?;
+        let page = why(&spanmill, node, "failing", since).await?;
+        assert_eq!(rows(&page, "errors"), [format!("{node} web call 40")]);
+    }
+    spanmill.stop().await.map(drop)
+}
+
+#[tokio::test]
+async fn a_statement_that_is_always_slow_is_not_blamed() -> anyhow::Result<()> {
+    let spanmill = Spanmill::builder().config(STORED).start().await?;
+    let since = stage(&spanmill, |is_during, number| {
+        let (table, ms) = match (number % 2, is_during) {
+            (0, _) => ("reports", 2_000),
+            (_, false) => ("reviews", 2),
+            (_, true) => ("reviews", 500),
+        };
+        let query = json!({"db.system": "h2", "db.statement": format!("SELECT {table} {number}")});
+        json!([{"service": "web", "name": table, "kind": CLIENT, "ms": ms, "attributes": query}])
+    })
+    .await?;
+    let page = why(&spanmill, "h2", "slow", since).await?;
+    assert!(page.contains("20 of 40 calls"), "{page}");
+    assert_rows(&page, "statements", &["SELECT reviews"]);
+    spanmill.stop().await.map(drop)
+}
+
+#[tokio::test]
+async fn a_stopped_service_is_found_by_its_earlier_calls() -> anyhow::Result<()> {
+    let spanmill = Spanmill::builder().config(STORED).start().await?;
+    let since = stage(&spanmill, |is_during, number| {
+        let target = match number % 4 {
+            0 => json!({"rpc.method": "Get"}),
+            1 => json!({"server.address": "10.0.0.1", "server.port": "80"}),
+            _ => json!({"url.full": format!("http://gateway/{number}")}),
+        };
+        let name = if number % 4 == 0 { "Cart/Get" } else { "GET" };
+        let call = json!({"service": "web", "name": name, "kind": CLIENT, "attributes": target, "error": is_during.then_some("refused")});
+        match (number % 4, is_during) {
+            (3, _) => json!([call, {"service": "other", "name": "GET /other", "kind": SERVER}]),
+            (_, false) => json!([call, {"service": "cart", "name": "GET /cart", "kind": SERVER}]),
+            (_, true) => json!([call]),
+        }
+    }).await?;
+    let page = why(&spanmill, "cart", "down", since).await?;
+    assert_eq!(
+        rows(&page, "errors"),
+        ["refused web GET 20", "refused web Cart/Get 10"]
+    );
+    let page = why(&spanmill, "cart", "silent", since).await?;
+    assert_rows(&page, "affected", &["GET /cart cart 0.25/s 0"]);
+    assert!(page.contains("/trace?id="), "{page}");
+    let page = why(&spanmill, "", "silent", since).await?;
+    assert_eq!(rows(&page, "instances").len(), 3);
+    spanmill.stop().await.map(drop)
+}
+
+#[tokio::test]
+async fn the_cause_of_each_incident_of_the_demo_comes_first() -> anyhow::Result<()> {
+    for (incident, origin, kind, section, cause) in [
+        (
+            "bad version",
+            "payments",
+            "failing",
+            "differences",
+            "resource.service.version 1.2.0",
+        ),
+        (
+            "bad version",
+            "payments",
+            "failing",
+            "errors",
+            "System.FormatException: The amount",
+        ),
+        (
+            "missing index",
+            "postgresql/catalog@catalog-db",
+            "slow",
+            "statements",
+            "SELECT * FROM reviews",
+        ),
+        (
+            "dead dependency",
+            "cart",
+            "down",
+            "errors",
+            "connection_refused",
+        ),
+        (
+            "one customer",
+            "checkout",
+            "slow",
+            "differences",
+            "span.customer.id globex",
+        ),
+    ] {
+        let spanmill = Spanmill::builder().config(STORED).start().await?;
+        let since = now() - Duration::from_secs(30);
+        let arguments = [
+            SHOP,
+            "--incidents=1h",
+            "--first-incident=0s",
+            "--incident",
+            incident,
+            "--rate=max",
+            "--spans=6000",
+        ];
+        Spangen::start(&spanmill.otlp_grpc(), "single-tenant", &arguments)?
+            .report()
+            .await?;
+        let rows = rows(&why(&spanmill, origin, kind, since).await?, section);
+        assert!(
+            rows.first().is_some_and(|row| row.starts_with(cause)),
+            "{incident}: {rows:?}"
+        );
+        spanmill.stop().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn missing_storage_and_wrong_addresses_are_explained() -> anyhow::Result<()> {
+    let config = STORED.replace(", local-blocks", "");
+    let spanmill = Spanmill::builder().config(&config).start().await?;
+    let page = why(&spanmill, "cart", "down", Duration::ZERO).await?;
+    assert!(page.contains("local-blocks]"), "{page}");
+    for query in [
+        "",
+        "kind=odd&since_ms=1",
+        "kind=slow&since_ms=2&until_ms=1",
+        "kind=slow&since_ms=18446744073709551615",
+    ] {
+        let response = client()
+            .get(spanmill.api(&format!("/why?{query}")))
+            .send()
+            .await?;
+        assert_eq!(response.status(), 400, "{query}");
+    }
+    spanmill.stop().await.map(drop)
+}

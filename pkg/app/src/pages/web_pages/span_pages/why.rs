@@ -1,0 +1,275 @@
+//! Serves `/why`: drills down from a problem to its causes, with a fixed series of TraceQL queries.
+
+mod groups;
+mod reader;
+mod selectors;
+mod tables;
+
+use api::problems::ProblemKind;
+use api::services::ServicesResponse;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde::Deserialize;
+use ui::why::{Basis, Findings, Subject};
+
+use self::groups::{Group, total};
+use self::reader::{Reader, Window};
+use self::selectors::{FAILED, REQUESTS, SERVICE, Spans};
+use super::query_results::FoundTraces;
+use super::{MAX_COMPARED_VALUES, Ui, Viewer, differences, problem};
+
+/// The longest part of a problem that is read, in seconds. It bounds the cost of the page.
+const DURING_SECONDS: u64 = 300;
+
+/// The time before a problem that it is compared with, in seconds.
+const BEFORE_SECONDS: u64 = 120;
+
+/// The distance of that time from the problem in seconds, because its start is an estimate.
+const GAP_SECONDS: u64 = 30;
+
+/// The age in seconds until which spans still arrive, so that the tables would disagree about them.
+const SETTLE_SECONDS: u64 = 10;
+
+/// The number of traces on the page.
+const MAX_TRACES: usize = 5;
+
+/// The number of traces from which the addresses of a service are learned.
+const TARGET_TRACES: usize = 200;
+
+/// The share of bad spans from which too few good ones are left, so that earlier ones are compared.
+const MOSTLY_BAD: f64 = 0.9;
+
+/// The problem, as in the URL.
+#[derive(Debug, Deserialize)]
+pub(in super::super) struct Parameters {
+    #[serde(default)]
+    service: String,
+    kind: ProblemKind,
+    since_ms: u64,
+    until_ms: Option<u64>,
+}
+
+/// The queries about one problem.
+struct Inquiry<'a> {
+    reader: Reader<'a>,
+    service: &'a str,
+    kind: ProblemKind,
+    during: Window,
+    before: Window,
+}
+
+/// A problem as one side reports it: the origin, or its callers. Groups are by service and span name.
+struct Side {
+    basis: Basis,
+    spans: Spans,
+    /// The condition for the spans that show the problem.
+    is_bad: String,
+    bad: Vec<Group>,
+    during: Vec<Group>,
+    before: Vec<Group>,
+}
+
+/// `/why`.
+pub(in super::super) async fn page(
+    State(ui): State<Ui>,
+    parameters: Result<Query<Parameters>, QueryRejection>,
+    viewer: Viewer,
+) -> Response {
+    let now_ms = ui.queries.now_ns() / 1_000_000;
+    let parameters = parameters
+        .ok()
+        .filter(|asked| asked.since_ms <= asked.end_ms(now_ms));
+    let Some(Query(mut asked)) = parameters else {
+        let text = "The address needs a service, a kind (failing, down, slow or silent), and a \
+                    since_ms in the past and before until_ms. Open a problem from the map.";
+        return problem(&viewer.frame, StatusCode::BAD_REQUEST, "No problem", text);
+    };
+    let map = ui.services.map(&viewer.tenant).await;
+    let mut listed = map.verdict.problems.iter().chain(&map.verdict.ended);
+    let listed = listed.find(|listed| {
+        listed.service == asked.service && listed.since_ms.unsigned_abs() == asked.since_ms
+    });
+    // A link that was shared during the problem has no end.
+    let listed_end = listed.and_then(|listed| listed.until_ms.map(i64::unsigned_abs));
+    asked.until_ms = asked.until_ms.or(listed_end);
+    let subject = Subject {
+        service: asked.service.clone(),
+        kind: asked.kind,
+        since_ms: asked.since_ms.cast_signed(),
+        until_ms: asked.until_ms.map(|_| asked.end_ms(now_ms).cast_signed()),
+        evidence: listed.map(|listed| listed.evidence.clone()),
+    };
+    let mut findings = None;
+    if ui.queries.stores(&viewer.tenant) {
+        let config = ui.overrides.for_tenant(&viewer.tenant);
+        let (since, mut end) = (asked.since_ms / 1_000, asked.end_ms(now_ms) / 1_000 + 1);
+        // The verdict lags behind the spans, so a problem that it lists also shows without the newest.
+        let settled = (now_ms / 1_000).saturating_sub(SETTLE_SECONDS);
+        if listed.is_some() && settled > since + SETTLE_SECONDS {
+            end = end.min(settled);
+        }
+        let before_end = since.saturating_sub(GAP_SECONDS).max(1);
+        let mut inquiry = Inquiry {
+            reader: Reader::new(&ui.queries, &viewer.tenant),
+            service: &asked.service,
+            kind: asked.kind,
+            during: (since.max(end.saturating_sub(DURING_SECONDS)), end),
+            before: (before_end.saturating_sub(BEFORE_SECONDS), before_end),
+        };
+        if config.local_blocks.filter_server_spans {
+            inquiry
+                .reader
+                .note("only server spans and roots are stored (filter_server_spans)".to_owned());
+        }
+        let mut found = if asked.kind == ProblemKind::Silent {
+            Box::pin(inquiry.explain_silence()).await
+        } else {
+            Box::pin(inquiry.explain(&map, &config.service_graphs.peer_attributes)).await
+        };
+        found.is_shortened = found.period.0 > since;
+        found.incomplete = inquiry.reader.incomplete();
+        findings = Some(found);
+    }
+    viewer
+        .render(move |frame| ui::why::page(frame, &subject, findings.as_ref()))
+        .await
+}
+
+impl Parameters {
+    fn end_ms(&self, now_ms: u64) -> u64 {
+        self.until_ms.unwrap_or(now_ms).min(now_ms)
+    }
+}
+
+impl Inquiry<'_> {
+    /// Explains failures or delays.
+    async fn explain(&mut self, map: &ServicesResponse, peer_attributes: &[String]) -> Findings {
+        let side = self.clearer_side(map, peer_attributes).await;
+        let bad = side.spans.with(&side.is_bad);
+        let mut findings = Findings {
+            basis: side.basis,
+            period: self.during,
+            spans: total(&side.during),
+            bad: total(&side.bad),
+            has_before: !side.before.is_empty(),
+            ..Findings::default()
+        };
+        if findings.bad > 0 {
+            if self.kind == ProblemKind::Slow {
+                findings.causes.push(self.statements(&side).await);
+            }
+            findings.causes.push(self.errors(&bad, self.during).await);
+            self.compare(&side, &mut findings).await;
+            if self.kind == ProblemKind::Slow && side.basis == Basis::Requests {
+                findings.details.push(self.inner_spans(&side).await);
+            }
+            findings.details.push(self.operations(&side));
+            findings.details.push(self.callers(&side).await);
+            self.add_traces(bad, &mut findings).await;
+        }
+        if self.kind == ProblemKind::Down {
+            findings.details.push(self.instances().await);
+        }
+        findings
+    }
+
+    /// Shows what has stopped, and what happened last.
+    async fn explain_silence(&mut self) -> Findings {
+        let spans = Spans::of(self.service).all();
+        let period = self.around_start();
+        let errors = self
+            .errors(&Spans::of(self.service).with(FAILED), period)
+            .await;
+        let mut findings = Findings {
+            basis: Basis::LastSpans,
+            period,
+            causes: vec![self.instances().await, errors],
+            details: vec![self.stopped_endpoints().await],
+            ..Findings::default()
+        };
+        self.add_traces(spans, &mut findings).await;
+        findings
+    }
+
+    /// Returns the time in which a service that has stopped sent its last spans.
+    fn around_start(&self) -> Window {
+        (self.before.0, self.before.1 + 2 * GAP_SECONDS)
+    }
+
+    /// Returns the origin's own requests, unless its callers see much more of the problem: it has no
+    /// spans, is down or hangs, or the network is slow.
+    async fn clearer_side(&mut self, map: &ServicesResponse, peer_attributes: &[String]) -> Side {
+        let answered = selectors::answered_calls(self.service);
+        let answered = self
+            .reader
+            .search(answered, self.around_start(), TARGET_TRACES)
+            .await;
+        let calls = Spans::calls_to(self.service, &answered, map, peer_attributes);
+        let calls = self.side(Basis::Calls, calls).await;
+        if self.kind == ProblemKind::Down {
+            return calls;
+        }
+        let requests = Spans::of(self.service).narrowed(REQUESTS);
+        let requests = self.side(Basis::Requests, requests).await;
+        if requests.during.is_empty() || total(&calls.bad) > 2 * total(&requests.bad) {
+            calls
+        } else {
+            requests
+        }
+    }
+
+    async fn side(&mut self, basis: Basis, spans: Spans) -> Side {
+        let by = [SERVICE, "name"];
+        let during = self.reader.groups(&spans.all(), &by, self.during).await;
+        let before = self.reader.groups(&spans.all(), &by, self.before).await;
+        let is_bad = if self.kind == ProblemKind::Slow {
+            selectors::slower_than_usual(&before, &during)
+        } else {
+            FAILED.to_owned()
+        };
+        let bad = self
+            .reader
+            .groups(&spans.with(&is_bad), &by, self.during)
+            .await;
+        Side {
+            basis,
+            spans,
+            is_bad,
+            bad,
+            during,
+            before,
+        }
+    }
+
+    async fn compare(&mut self, side: &Side, findings: &mut Findings) {
+        let (all, is_bad) = (side.spans.all(), &side.is_bad);
+        let query = format!("{all} | compare({{ {is_bad} }}, {MAX_COMPARED_VALUES})");
+        let Some(during) = self.reader.metrics(&query, self.during).await else {
+            return;
+        };
+        let mut before = None;
+        if findings.has_before && findings.bad as f64 >= MOSTLY_BAD * findings.spans as f64 {
+            before = self.reader.metrics(&query, self.before).await;
+        }
+        findings.is_compared_with_before = before.is_some();
+        let baseline = before.as_ref().unwrap_or(&during);
+        findings.comparison = Some(differences::comparison(&query, &during, baseline));
+    }
+
+    async fn add_traces(&mut self, spans: String, findings: &mut Findings) {
+        let query = FoundTraces::query(&spans);
+        let found = self.reader.search(query, findings.period, MAX_TRACES).await;
+        findings.traces = FoundTraces(found).for_page(MAX_TRACES).traces;
+        // The attributes are those of the selector, which the viewer has not asked for.
+        for span in findings
+            .traces
+            .iter_mut()
+            .flat_map(|trace| &mut trace.matches)
+        {
+            span.attributes.clear();
+        }
+        findings.query = spans;
+    }
+}

@@ -1,0 +1,301 @@
+//! The drill-down page of a problem: its errors or slow statements, what sets its spans apart, the
+//! endpoints that it affects, and some traces.
+
+use api::problems::ProblemKind;
+use maud::{Markup, html};
+
+use crate::elements::time_of_day;
+use crate::format::{counted, exact};
+use crate::frame::{Frame, Page};
+use crate::query::{Comparison, FoundTrace, Request, comparison, found, not_stored};
+
+/// The number of attribute values on the page.
+const MAX_DIFFERENCES: usize = 8;
+
+/// The number of characters in a cell. The trace has the whole text.
+const MAX_CHARACTERS: usize = 400;
+
+/// The problem that the page explains.
+#[derive(Clone, Debug)]
+pub struct Subject {
+    /// The origin. Empty if all spans have stopped.
+    pub service: String,
+    /// What is wrong with it.
+    pub kind: ProblemKind,
+    /// The start, in milliseconds since 1970.
+    pub since_ms: i64,
+    /// The end, if it is known.
+    pub until_ms: Option<i64>,
+    /// The sentence of the verdict, while that lists the problem.
+    pub evidence: Option<String>,
+}
+
+/// The spans that the findings are about.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Basis {
+    /// The requests that the origin handled.
+    #[default]
+    Requests,
+    /// The callers' spans of calls to the origin.
+    Calls,
+    /// The spans before a silence.
+    LastSpans,
+}
+
+/// What the stored spans say about a problem.
+#[derive(Clone, Debug, Default)]
+pub struct Findings {
+    /// The spans that were read.
+    pub basis: Basis,
+    /// The time that was read, in seconds since 1970.
+    pub period: (u64, u64),
+    /// Whether the problem began before that time.
+    pub is_shortened: bool,
+    /// The number of requests or calls.
+    pub spans: u64,
+    /// The number of failed or slow ones.
+    pub bad: u64,
+    /// Whether spans from before the problem are stored.
+    pub has_before: bool,
+    /// The tables above the comparison.
+    pub causes: Vec<Table>,
+    /// How bad spans differ from good ones.
+    pub comparison: Option<Comparison>,
+    /// Whether the good spans are from before the problem.
+    pub is_compared_with_before: bool,
+    /// The tables below the comparison.
+    pub details: Vec<Table>,
+    /// The newest traces.
+    pub traces: Vec<FoundTrace>,
+    /// The query for more traces.
+    pub query: String,
+    /// Why the findings are not complete.
+    pub incomplete: Option<String>,
+}
+
+/// The content of a table, which decides its title and columns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topic {
+    /// Messages and exceptions.
+    Errors,
+    /// Slow database queries.
+    Statements,
+    /// The spans within slow requests.
+    InnerSpans,
+    /// The origin's endpoints.
+    Endpoints,
+    /// The calls to the origin.
+    Calls,
+    /// The endpoints of direct and indirect callers.
+    Callers,
+    /// The instances that sent spans before.
+    Instances,
+    /// The endpoints that had requests before.
+    StoppedEndpoints,
+}
+
+/// Groups of spans. A table without rows is not shown.
+#[derive(Clone, Debug)]
+pub struct Table {
+    /// The content.
+    pub topic: Topic,
+    /// The time for the queries of the rows, in seconds since 1970.
+    pub period: (u64, u64),
+    /// The most important groups.
+    pub rows: Vec<Row>,
+    /// The number of other groups.
+    pub left_out: usize,
+}
+
+/// A group of spans.
+#[derive(Clone, Debug)]
+pub struct Row {
+    /// A title, a place, and then numbers.
+    pub cells: Vec<String>,
+    /// Whether the title is one of several similar ones.
+    pub has_variants: bool,
+    /// The query for the spans.
+    pub query: String,
+}
+
+impl Topic {
+    /// Returns the id, the title and the column headers. `bad` is the header for bad spans.
+    fn layout(self, bad: &'static str) -> (&'static str, &'static str, Vec<&'static str>) {
+        match self {
+            Self::Errors => (
+                "errors",
+                "Errors, where they start",
+                vec!["Error", "Starts at", "Spans"],
+            ),
+            Self::Statements => (
+                "statements",
+                "Slow statements",
+                vec!["Statement", "Caller", bad, "Duration", "Before"],
+            ),
+            Self::InnerSpans => (
+                "inner-spans",
+                "Within the slow requests",
+                vec!["Span", "Calls", "Spans", "Duration", "Before"],
+            ),
+            Self::Endpoints => (
+                "affected",
+                "Affected endpoints",
+                vec!["Endpoint", "Service", bad, "Share", "Duration", "Before"],
+            ),
+            Self::Calls => (
+                "affected",
+                "Affected calls",
+                vec!["Call", "Caller", bad, "Share", "Duration", "Before"],
+            ),
+            Self::Callers => (
+                "callers",
+                "Affected endpoints of callers",
+                vec!["Endpoint", "Service", "Affected", "Failed", "Duration"],
+            ),
+            Self::Instances => (
+                "instances",
+                "Instances that sent spans before",
+                vec!["Instance", "Service", "Before", "Since"],
+            ),
+            Self::StoppedEndpoints => (
+                "affected",
+                "Affected endpoints",
+                vec!["Endpoint", "Service", "Before", "Since"],
+            ),
+        }
+    }
+}
+
+/// Renders the page. There are no findings if the tenant's spans are not stored.
+pub fn page(frame: &Frame, subject: &Subject, findings: Option<&Findings>) -> String {
+    let service = &subject.service;
+    let content = html! {
+        div.causes {
+            h1 {
+                @if subject.until_ms.is_some() { "Why was " } @else { "Why is " }
+                @if service.is_empty() { "everything" }
+                @else { a href=(frame.link("/service").with("name", service)) { bdi { (service) } } }
+                " " (subject.kind.name()) "?"
+            }
+            p {
+                @if let Some(until_ms) = subject.until_ms {
+                    "From " (time_of_day(subject.since_ms)) " to " (time_of_day(until_ms))
+                } @else { "Since " (time_of_day(subject.since_ms)) }
+                @if let Some(evidence) = &subject.evidence { " · " bdi { (evidence) } }
+            }
+            @if let Some(findings) = findings { (sections(frame, subject, findings)) }
+            @else { (not_stored(frame)) }
+        }
+    };
+    frame.page(None, "Why?", None, &content)
+}
+
+fn sections(frame: &Frame, subject: &Subject, findings: &Findings) -> Markup {
+    let bad = if subject.kind == ProblemKind::Slow {
+        "Slow"
+    } else {
+        "Failed"
+    };
+    let request = request_for(findings.period);
+    html! {
+        @if let Some(reason) = &findings.incomplete {
+            div.notice.wait role="status" { strong { "Partial result. " } (reason) }
+        }
+        (basis(frame, subject, findings))
+        @for causes in &findings.causes { (table(frame, causes, bad)) }
+        @if let Some(compared) = &findings.comparison {
+            section #differences {
+                h2 { "What sets the " (bad.to_lowercase()) " spans apart" }
+                @if findings.is_compared_with_before {
+                    p.dim { "Nearly all spans are affected, so the good ones are from before the problem." }
+                }
+                (comparison::table(frame, &request, compared, [bad, "Good"], MAX_DIFFERENCES))
+            }
+        }
+        @for details in &findings.details { (table(frame, details, bad)) }
+        @if !findings.traces.is_empty() {
+            section #traces {
+                h2 { "The last traces" }
+                (found::list(frame, &findings.traces))
+                p { a href=(request.link_to(frame, &findings.query)) { "More traces" } }
+            }
+        }
+    }
+}
+
+/// Renders which spans were read, and what to do if there are none.
+fn basis(frame: &Frame, subject: &Subject, findings: &Findings) -> Markup {
+    let time = |seconds: u64| time_of_day(seconds.cast_signed() * 1_000);
+    let period = html! { "from " (time(findings.period.0)) " to " (time(findings.period.1)) };
+    let noun = if findings.basis == Basis::Calls {
+        "call"
+    } else {
+        "request"
+    };
+    html! {
+        @if findings.basis == Basis::LastSpans {
+            p #basis {
+                "Either the processes have stopped, or their spans get lost on the way. "
+                a href=(frame.link(Page::Missing.path())) { "Check whether spanmill rejects them" } ". "
+                @if findings.traces.is_empty() { "No spans are stored " } @else { "These are the last spans, " }
+                (period) "."
+            }
+        } @else if findings.spans > 0 {
+            p.dim #basis {
+                (exact(findings.bad)) " of " (counted(findings.spans.max(findings.bad), noun)) " " (period)
+                @if subject.kind != ProblemKind::Slow { " failed. " }
+                @else if findings.has_before { " were slower than 99 % of those before. " }
+                @else { " took about the typical time or longer. No spans from before the problem are stored. " }
+                @if findings.basis == Basis::Calls { "These are the spans of the callers. " }
+                @if findings.is_shortened { "Only this last part of the problem was read. " }
+                "Numbers count stored spans, and are not corrected for sampling."
+            }
+        } @else if findings.incomplete.is_none() {
+            div.notice #basis {
+                "No requests or calls were found " (period) ". They may have expired, or their attributes \
+                do not name their target. "
+                a href=(request_for(findings.period).link_to(frame, "{ kind = client }")) { "Show all calls of this time" } "."
+            }
+        }
+    }
+}
+
+fn table(frame: &Frame, table: &Table, bad: &'static str) -> Markup {
+    let (id, title, heads) = table.topic.layout(bad);
+    let request = request_for(table.period);
+    html! {
+        @if !table.rows.is_empty() {
+            section id=(id) {
+                h2 { (title) }
+                div.scroll { table.stacked {
+                    thead { tr {
+                        @for (column, head) in heads.iter().enumerate() { th.number[column > 1] scope="col" { (head) } }
+                    } }
+                    tbody { @for row in &table.rows { tr {
+                        @for (column, (cell, head)) in row.cells.iter().zip(&heads).enumerate() {
+                            @if column == 0 {
+                                th scope="row" {
+                                    a href=(request.link_to(frame, &row.query)) { (text(cell, "(not given)")) }
+                                    @if row.has_variants { span.dim { " and similar" } }
+                                }
+                            } @else { td.number[column > 1] data-head=(head) { (text(cell, "–")) } }
+                        }
+                    } } }
+                } }
+                @if table.left_out > 0 { p.dim { "and " (exact(table.left_out as u64)) " more" } }
+            }
+        }
+    }
+}
+
+fn text(text: &str, if_empty: &str) -> Markup {
+    let start: String = text.chars().take(MAX_CHARACTERS).collect();
+    html! { bdi { (start) @if text.is_empty() { (if_empty) } @else if start.len() < text.len() { "…" } } }
+}
+
+fn request_for(period: (u64, u64)) -> Request {
+    Request {
+        period: Some(period),
+        ..Request::default()
+    }
+}
