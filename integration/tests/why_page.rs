@@ -33,7 +33,14 @@ fn now() -> Duration {
 fn attributes(pairs: &Value) -> Value {
     let pairs = pairs.as_object().into_iter().flatten();
     pairs
-        .map(|(key, value)| json!({"key": key, "value": {"stringValue": value}}))
+        .map(|(key, value)| {
+            let kind = if value.is_number() {
+                "intValue"
+            } else {
+                "stringValue"
+            };
+            json!({"key": key, "value": {kind: value}})
+        })
         .collect()
 }
 
@@ -193,6 +200,20 @@ async fn systems_without_spans_are_explained_by_their_callers() -> anyhow::Resul
         let page = why(&spanmill, node, "failing", since).await?;
         assert_eq!(rows(&page, "errors"), [format!("{node} web call 40")]);
     }
+    spanmill.stop().await.map(drop)
+}
+
+#[tokio::test]
+async fn a_5xx_without_a_status_is_an_error() -> anyhow::Result<()> {
+    let spanmill = Spanmill::builder().config(STORED).start().await?;
+    let since = stage(&spanmill, |_, number| {
+        let code = if number % 2 == 0 { 503 } else { 200 };
+        let call = json!({"server.address": "api", "http.status_code": code});
+        json!([{"service": "web", "name": "GET", "kind": CLIENT, "attributes": call}])
+    })
+    .await?;
+    let page = why(&spanmill, "api", "failing", since).await?;
+    assert_eq!(rows(&page, "errors"), ["503 web GET 20"]);
     spanmill.stop().await.map(drop)
 }
 

@@ -169,6 +169,9 @@ impl Topic {
 /// Renders the page. There are no findings if the tenant's spans are not stored.
 pub fn page(frame: &Frame, subject: &Subject, findings: Option<&Findings>) -> String {
     let service = &subject.service;
+    // The verdict covers another time, so its numbers would seem to contradict those of the tables.
+    let has_numbers = findings.is_some_and(|findings| findings.bad > 0);
+    let evidence = subject.evidence.as_ref().filter(|_| !has_numbers);
     let content = html! {
         div.causes {
             h1 {
@@ -181,7 +184,7 @@ pub fn page(frame: &Frame, subject: &Subject, findings: Option<&Findings>) -> St
                 @if let Some(until_ms) = subject.until_ms {
                     "From " (time_of_day(subject.since_ms)) " to " (time_of_day(until_ms))
                 } @else { "Since " (time_of_day(subject.since_ms)) }
-                @if let Some(evidence) = &subject.evidence { " · " bdi { (evidence) } }
+                @if let Some(evidence) = evidence { " · " bdi { (evidence) } }
             }
             @if let Some(findings) = findings { (sections(frame, subject, findings)) }
             @else { (not_stored(frame)) }

@@ -147,12 +147,13 @@ fn reads_recorded_dimension_mappings() {
 }
 
 #[test]
-fn without_a_file_all_tenants_have_span_metrics_and_service_graphs_on_loopback() {
+fn without_a_file_all_tenants_have_metrics_and_a_gibibyte_of_spans_on_loopback() {
     let loaded = load_file(None, false).unwrap();
-    let spelled_out = AppConfig {
+    let mut spelled_out = AppConfig {
         overrides: loaded.config.overrides.clone(),
         ..AppConfig::default()
     };
+    spelled_out.metrics_generator.traces_storage.max_size = settings::ByteSize::mib(1_024);
     assert_eq!(loaded.config, spelled_out);
     assert_eq!(loaded.warnings, [""; 0]);
     let server = &loaded.config.server;
@@ -167,7 +168,11 @@ fn without_a_file_all_tenants_have_span_metrics_and_service_graphs_on_loopback()
     );
     let config = tenant(loaded.overrides);
     let want = TenantConfig {
-        processors: Processors::from([Processor::SpanMetrics, Processor::ServiceGraphs]),
+        processors: Processors::from([
+            Processor::SpanMetrics,
+            Processor::ServiceGraphs,
+            Processor::LocalBlocks,
+        ]),
         ..TenantConfig::default()
     };
     assert_eq!(config, want);

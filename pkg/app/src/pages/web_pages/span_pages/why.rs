@@ -157,10 +157,13 @@ impl Inquiry<'_> {
             ..Findings::default()
         };
         if findings.bad > 0 {
+            let errors = self.errors(&bad, self.during).await;
             if self.kind == ProblemKind::Slow {
                 findings.causes.push(self.statements(&side).await);
+                findings.details.push(errors);
+            } else {
+                findings.causes.push(errors);
             }
-            findings.causes.push(self.errors(&bad, self.during).await);
             self.compare(&side, &mut findings).await;
             if self.kind == ProblemKind::Slow && side.basis == Basis::Requests {
                 findings.details.push(self.inner_spans(&side).await);

@@ -10,7 +10,8 @@ use super::super::query_results::text_of;
 use super::groups::{Group, total};
 
 pub(super) const SERVICE: &str = "resource.service.name";
-pub(super) const FAILED: &str = "status = error";
+/// As in the service graph, a 5xx counts without a status: some libraries set none.
+pub(super) const FAILED: &str = "(status = error || (status = unset && (span.http.response.status_code >= 500 || span.http.status_code >= 500)))";
 pub(super) const REQUESTS: &str = "(kind = server || kind = consumer)";
 
 const HOSTS: [&str; 5] = [
