@@ -226,7 +226,9 @@ impl Inquiry<'_> {
     async fn side(&mut self, basis: Basis, spans: Spans) -> Side {
         let by = [SERVICE, "name"];
         let during = self.reader.groups(&spans.all(), &by, self.during).await;
-        let before = self.reader.groups(&spans.all(), &by, self.before).await;
+        // Refusals and timeouts of an earlier problem say nothing about usual durations.
+        let succeeded = spans.with("status != error");
+        let before = self.reader.groups(&succeeded, &by, self.before).await;
         let is_bad = if self.kind == ProblemKind::Slow {
             selectors::slower_than_usual(&before, &during)
         } else {

@@ -74,7 +74,8 @@ impl Inquiry<'_> {
         groups.sort_by(|one, other| other.total_ns().total_cmp(&one.total_ns()));
         let mut before = Vec::new();
         if !groups.is_empty() {
-            before = self.reader.groups(usual, &by, self.before).await;
+            let succeeded = format!("{usual} | {{ status != error }}");
+            before = self.reader.groups(&succeeded, &by, self.before).await;
         }
         let place = if topic == Topic::Statements {
             SERVICE
