@@ -41,6 +41,7 @@ mod otlp_export;
 mod outages;
 mod overrides_api;
 mod packages;
+mod problems;
 mod prometheus_compare;
 mod prometheus_reads_native_histograms;
 mod prometheus_receives_remote_write;
@@ -77,6 +78,7 @@ mod traceql_cluster;
 mod traceql_grpc;
 mod traceql_object_storage;
 mod web_pages;
+mod why_page;
 
 /// A file that is not named above would run no test.
 #[test]

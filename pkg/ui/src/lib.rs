@@ -21,6 +21,7 @@ pub mod missing;
 mod palette;
 pub mod prepared_queries;
 pub mod query;
+mod same_requests;
 pub mod send;
 pub mod service;
 pub mod services;
@@ -28,6 +29,7 @@ pub mod session;
 pub mod tenant;
 pub mod tenants;
 pub mod trace;
+pub mod why;
 mod yaml;
 
 pub use frame::{Frame, Page, SpanAccess};

@@ -9,6 +9,7 @@ use crate::format::{counted, error_ratio, percent, period, quantile, rate};
 use crate::frame::{Frame, Page};
 use crate::health::Health;
 use crate::map;
+use crate::same_requests::aligned;
 
 const REFRESH_SECONDS: u32 = 10;
 /// The id of the element that a new sort order replaces.
@@ -26,6 +27,7 @@ const COLUMNS: [Column; 6] = [
 /// Renders the table of services. `sort` is `name`, `rate`, `errors`, `p50`, `p95` or `p99`;
 /// anything else is `name`.
 pub fn page(frame: &Frame, response: &ServicesResponse, sort: &str) -> String {
+    let response = &aligned(response);
     let known = COLUMNS.iter().find(|column| column.key == sort);
     let sort = known.map_or("name", |column| column.key);
     let content = html! {
@@ -54,8 +56,9 @@ fn nothing(frame: &Frame, response: &ServicesResponse) -> Markup {
     }
 }
 
-/// Renders the number of services, and those that fail most.
+/// Renders the number of services, and the verdict.
 fn summary(frame: &Frame, response: &ServicesResponse) -> Markup {
+    let link = |service: &str| frame.link("/service").with("name", service);
     html! {
         p.summary {
             span data-count="services" { (counted(response.services.len() as u64, "service")) }
@@ -67,7 +70,7 @@ fn summary(frame: &Frame, response: &ServicesResponse) -> Markup {
             }
             "."
         }
-        p.map-state { (map::problems(frame, response)) }
+        p.map-state { (map::problems::line(frame, &response.verdict, link)) }
     }
 }
 
@@ -92,6 +95,7 @@ fn row(frame: &Frame, service: &ServiceSummary, period_seconds: f64) -> Markup {
             th scope="row" {
                 a href=(frame.link("/service").with("name", &service.name)) { (name(&service.name)) }
                 (kind(service.kind))
+                @if !service.namespace.is_empty() { " " span.namespace title="Namespace" { (name(&service.namespace)) } }
             }
             td.number data-head="Requests" {
                 (sparkline(&history.per_second, rate)) span { (rate(requests.per_second)) }
@@ -165,8 +169,8 @@ mod tests {
     }
 
     #[test]
-    fn failing_services_are_named_worst_first_and_text_is_escaped() {
-        let response = ServicesResponse {
+    fn verdict_links_to_the_service_and_text_is_escaped() {
+        let mut response = ServicesResponse {
             services: vec![
                 service("cart", 10.0, 1.0, None),
                 service("<script>", 10.0, 5.0, None),
@@ -175,16 +179,20 @@ mod tests {
             period_seconds: 60.0,
             ..ServicesResponse::default()
         };
+        response.verdict.problems.push(api::problems::Problem {
+            service: "<script>".to_owned(),
+            ..Default::default()
+        });
         let page = page(&Frame::default(), &response, "errors");
         assert!(!page.contains("<script>\""), "{page}");
         let failing = page.split("Failing: ").nth(1).unwrap();
         let failing = failing.split("</p>").next().unwrap();
         assert!(
-            failing.contains("&lt;script&gt;</bdi></a> 50 %, "),
+            failing.contains("&lt;script&gt;</bdi></a> since "),
             "{failing}"
         );
         assert!(
-            failing.contains("cart") && !failing.contains("fine"),
+            failing.contains("/service?name=") && !failing.contains("cart"),
             "{failing}"
         );
         assert!(

@@ -56,6 +56,8 @@ pub(crate) struct Ui {
 #[derive(Debug, Default, Deserialize)]
 struct MapQuery {
     focus: Option<String>,
+    group: Option<String>,
+    view: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -92,6 +94,7 @@ impl Ui {
             .route("/send", get(send))
             .route("/query", get(span_pages::query))
             .route("/trace", get(span_pages::trace))
+            .route("/why", get(span_pages::why::page))
             .route("/choose-tenant", get(choose_tenant))
             .route("/api/v1/receivers", get(receivers))
             .merge(of_all_tenants)
@@ -119,6 +122,7 @@ pub(crate) fn admin_listener_notice(admin: String) -> Router {
         "/send",
         "/query",
         "/trace",
+        "/why",
         "/tenants",
         "/tenant",
         "/cluster",
@@ -170,10 +174,11 @@ async fn asset(Path(file): Path<String>) -> Response {
 
 async fn map(State(ui): State<Ui>, Query(query): Query<MapQuery>, viewer: Viewer) -> Response {
     let response = ui.services.map(&viewer.tenant).await;
-    if response.services.is_empty() {
+    if response.services.is_empty() && response.verdict.problems.is_empty() {
         return send(State(ui), viewer).await;
     }
-    let options = MapOptions { focus: query.focus };
+    let MapQuery { focus, group, view } = query;
+    let options = MapOptions { focus, group, view };
     let page = viewer.render(move |frame| ui::map::page(frame, &response, &options));
     page.await
 }

@@ -1,3 +1,6 @@
+mod shop;
+mod verdicts;
+
 use api::services::NodeKind;
 use model::{Clock, Push, TenantId};
 use overrides::{Processor, Processors, TenantConfig};
@@ -82,26 +85,7 @@ impl Tenant {
             ("bank", vec![span(2, 1, SERVER, 100, &[])]),
             ("batch", vec![span(4, 9, INTERNAL, 5, &[])]),
         ];
-        let resource_spans = resources.map(|(service, spans)| ResourceSpans {
-            resource: Some(Resource {
-                attributes: key_values(&[("service.name", service)]),
-                ..Resource::default()
-            }),
-            scope_spans: vec![ScopeSpans {
-                spans,
-                ..ScopeSpans::default()
-            }],
-            ..ResourceSpans::default()
-        });
-        let request = ExportTraceServiceRequest {
-            resource_spans: resource_spans.into(),
-        };
-        let push = Push {
-            tenant: TenantId::parse("acme").unwrap(),
-            request: request.encode_to_vec().into(),
-            skip_metrics: false,
-        };
-        self.instance.push(&push).unwrap();
+        self.instance.push(&push_of(resources)).unwrap();
     }
 
     /// Calls for a minute, with a collection every 15 s.
@@ -111,6 +95,29 @@ impl Tenant {
             self.wait(15);
             self.instance.collect(CollectionKind::Regular);
         }
+    }
+}
+
+/// Returns a push with the spans of some services.
+fn push_of<const N: usize>(resources: [(&str, Vec<Span>); N]) -> Push {
+    let resource_spans = resources.map(|(service, spans)| ResourceSpans {
+        resource: Some(Resource {
+            attributes: key_values(&[("service.name", service)]),
+            ..Resource::default()
+        }),
+        scope_spans: vec![ScopeSpans {
+            spans,
+            ..ScopeSpans::default()
+        }],
+        ..ResourceSpans::default()
+    });
+    let request = ExportTraceServiceRequest {
+        resource_spans: resource_spans.into(),
+    };
+    Push {
+        tenant: TenantId::parse("acme").unwrap(),
+        request: request.encode_to_vec().into(),
+        skip_metrics: false,
     }
 }
 
@@ -242,5 +249,30 @@ fn service_that_fails_at_the_limit_shows_as_failing() {
         let endpoints = report.detail.unwrap().endpoints;
         let overflow = endpoints.iter().find(|it| it.name == "(overflow)");
         assert!(overflow.unwrap().requests.errors_per_second >= 1.0);
+    }
+}
+
+#[test]
+fn services_have_their_namespaces_with_default_settings() {
+    let (own, kubernetes) = ("service.namespace", "k8s.namespace.name");
+    let (tenant, long) = (Tenant::new(ActivityMemory::default()), "n".repeat(200));
+    for (name, attributes, want) in [
+        ("both", vec![(kubernetes, "prod"), (own, "shop")], "shop"),
+        ("empty", vec![(own, ""), (kubernetes, "prod")], "prod"),
+        ("neither", vec![], ""),
+        ("too long", vec![(own, long.as_str())], ""),
+    ] {
+        let span = Span {
+            end_time_unix_nano: NOW,
+            ..Span::default()
+        };
+        let mut push = push_of([(name, vec![span])]);
+        let mut request = ExportTraceServiceRequest::decode(&push.request[..]).unwrap();
+        let resource = request.resource_spans[0].resource.as_mut().unwrap();
+        resource.attributes.extend(key_values(&attributes));
+        push.request = request.encode_to_vec().into();
+        tenant.instance.push(&push).unwrap();
+        let report = tenant.instance.activity(None);
+        assert_eq!(service(&report, name).namespace, want, "{name}");
     }
 }

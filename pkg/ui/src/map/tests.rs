@@ -1,3 +1,4 @@
+use api::problems::{Problem, ProblemKind, State};
 use api::services::{EdgeSummary, NodeKind, RequestStats, ServiceSummary};
 use api::tenants::MissingNode;
 
@@ -48,6 +49,22 @@ fn shop() -> ServicesResponse {
     }
 }
 
+fn add_problem(
+    response: &mut ServicesResponse,
+    service: &str,
+    kind: ProblemKind,
+    affected: &[&str],
+) {
+    response.verdict.state = State::Problems;
+    response.verdict.problems.push(Problem {
+        service: service.to_owned(),
+        kind,
+        evidence: format!("numbers of {service}"),
+        affected: affected.iter().map(|name| (*name).to_owned()).collect(),
+        ..Problem::default()
+    });
+}
+
 fn page_of(response: &ServicesResponse) -> String {
     page(&Frame::default(), response, &MapOptions::default())
 }
@@ -63,7 +80,7 @@ fn values<'a>(page: &'a str, attribute: &str) -> Vec<&'a str> {
 #[test]
 fn a_failing_service_is_named_above_the_map_and_marked_in_words() {
     let mut shop = shop();
-    assert!(page_of(&shop).contains("No service is failing"));
+    add_problem(&mut shop, "checkout", ProblemKind::Failing, &[]);
     shop.services[0].requests = requests(12.0, 0.34);
     shop.edges[0].requests = requests(12.0, 0.34);
     let page = page_of(&shop);
@@ -82,27 +99,30 @@ fn a_failing_service_is_named_above_the_map_and_marked_in_words() {
 fn only_the_service_where_a_slowdown_starts_is_highlighted() {
     let mut shop = shop();
     shop.services[2].requests = requests(12.0, 0.02);
-    for slow in [0, 2] {
-        shop.services[slow].history.p95_seconds = vec![Some(0.01); 30];
-    }
+    add_problem(&mut shop, "orders-db", ProblemKind::Slow, &["checkout"]);
     let page = page_of(&shop);
-    let mut classes = values(&page, "class");
+    let mut classes = values(page.split("map-legend").next().unwrap(), "class");
     classes.retain(|class| class.contains("slowed"));
     assert_eq!(classes, ["node fine affected slowed", "node some slowed"]);
 }
 
 #[test]
-fn calls_that_fail_for_one_caller_and_slow_services_are_named() {
+fn service_that_is_down_is_filled_and_its_failing_caller_is_not() {
     let mut shop = shop();
-    shop.edges[1].requests = requests(0.5, 0.5);
-    shop.services[1].history.p95_seconds = vec![Some(0.01); 30];
+    shop.services[0].requests = requests(0.0, 0.0);
+    shop.services[1].requests = requests(12.0, 1.0);
+    add_problem(&mut shop, "checkout", ProblemKind::Down, &["frontend"]);
     let page = page_of(&shop);
+    let mut classes = values(page.split("map-legend").next().unwrap(), "class");
+    classes.retain(|class| class.starts_with("node "));
+    assert_eq!(
+        classes,
+        ["node failing affected", "node failing", "node fine"]
+    );
     assert!(
-        page.contains("<bdi>checkout</bdi> → <bdi>orders-db</bdi></a> 50 %"),
+        page.contains(">down</text>") && page.contains("numbers of checkout"),
         "{page}"
     );
-    assert!(page.contains("<bdi>frontend</bdi></a> 5×"), "{page}");
-    assert!(!page.contains("No service is failing"), "{page}");
 }
 
 #[test]
@@ -138,6 +158,7 @@ fn names_are_text() {
     for name in names {
         response.services.push(service(name, NodeKind::Service));
         response.edges.push(call("frontend", name, name));
+        add_problem(&mut response, name, ProblemKind::Failing, &[name]);
     }
     let page = page_of(&response);
     assert!(
@@ -195,6 +216,7 @@ fn what_is_missing_is_said_with_what_to_do() {
 fn focus_that_finds_nothing_leads_back() {
     let options = MapOptions {
         focus: Some("<b>".to_owned()),
+        ..MapOptions::default()
     };
     let page = page(&Frame::default(), &shop(), &options);
     assert!(page.contains("No service has this name"), "{page}");
@@ -202,37 +224,66 @@ fn focus_that_finds_nothing_leads_back() {
 }
 
 #[test]
-fn some_errors_are_named_where_they_start() {
-    let mut shop = shop();
-    for service in &mut shop.services {
-        service.requests = requests(12.0, 0.02);
+fn line_is_green_only_if_all_is_known_to_be_well() {
+    for state in [
+        State::Unavailable,
+        State::Idle,
+        State::Learning,
+        State::Unclear,
+        State::Ok,
+    ] {
+        let mut shop = shop();
+        shop.verdict.state = state;
+        let page = page_of(&shop);
+        assert_eq!(page.contains('✓'), state == State::Ok, "{state:?}");
+        assert_eq!(
+            page.contains("Cannot tell"),
+            state != State::Ok,
+            "{state:?}"
+        );
     }
-    let page = page_of(&shop);
-    assert!(page.contains("No service is failing"), "{page}");
-    let start = page.find("A few errors: ").unwrap();
-    let named: String = page[start..].chars().take(200).collect();
-    assert!(
-        named.contains("orders-db") && !named.contains("checkout"),
-        "{named}"
-    );
 }
 
 #[test]
-fn part_of_the_map_says_what_fails_elsewhere() {
+fn ended_problems_are_listed_with_start_and_end() {
+    let mut shop = shop();
+    assert!(!page_of(&shop).contains("in the last hour"));
+    shop.verdict.ended.push(Problem {
+        since_ms: 60_000,
+        until_ms: Some(180_000),
+        ..Problem::default()
+    });
+    let page = page_of(&shop);
+    for text in [
+        "1 problem in the last hour",
+        "all services",
+        "00:01:00",
+        "00:03:00",
+    ] {
+        assert!(page.contains(text), "{text}: {page}");
+    }
+}
+
+#[test]
+fn part_of_the_map_links_to_a_problem_elsewhere() {
     let mut shop = shop();
     shop.services.push(service("payments", NodeKind::Service));
-    shop.services[3].requests = requests(12.0, 0.34);
-    let focus = |name: &str| {
-        let options = MapOptions {
-            focus: Some(name.to_owned()),
-        };
-        page(&Frame::default(), &shop, &options)
-    };
-    let fine = focus("orders-db");
-    assert!(fine.contains("None of these services is failing"), "{fine}");
-    let link = "Failing elsewhere: </strong><a href=\"/?focus=payments\">";
-    assert!(fine.contains(link), "{fine}");
-    assert!(!focus("payments").contains("elsewhere"));
+    add_problem(&mut shop, "payments", ProblemKind::Failing, &[]);
+    for (focus, link) in [("orders-db", "/?focus=payments"), ("payments", "#n")] {
+        let focus = Some(focus.to_owned());
+        let page = page(
+            &Frame::default(),
+            &shop,
+            &MapOptions {
+                focus,
+                ..MapOptions::default()
+            },
+        );
+        assert!(
+            page.contains(&format!("Failing: </strong><a href=\"{link}")),
+            "{page}"
+        );
+    }
 }
 
 /// Services and calls that differ for each seed, with cycles, loops, repeated calls, services without
@@ -268,11 +319,113 @@ fn every_call_of_the_focus_is_drawn_forall_graphs() {
     for seed in 0..200 {
         let response = random_shop(seed);
         let drawn = |page: String| values(&page, "data-from").len();
-        assert_eq!(drawn(page_of(&response)), response.edges.len(), "{seed}");
+        let all = MapOptions {
+            view: Some("all".to_owned()),
+            ..MapOptions::default()
+        };
+        assert_eq!(
+            drawn(page(&Frame::default(), &response, &all)),
+            response.edges.len(),
+            "{seed}"
+        );
         let focus = Some("s0".to_owned());
-        let focused = page(&Frame::default(), &response, &MapOptions { focus });
+        let focused = page(
+            &Frame::default(),
+            &response,
+            &MapOptions {
+                focus,
+                ..MapOptions::default()
+            },
+        );
         let edges = response.edges.iter();
         let own = edges.filter(|edge| edge.client == "s0" || edge.server == "s0");
         assert_eq!(drawn(focused), own.count(), "{seed}");
     }
+}
+
+/// 300 services, each but the first with the caller that `caller` returns for its number.
+fn company(caller: fn(usize) -> Option<usize>, namespaces: usize) -> ServicesResponse {
+    let mut response = ServicesResponse::default();
+    for number in 0..300_usize {
+        let name = format!("s{number}");
+        let namespace = number
+            .checked_rem(namespaces)
+            .map(|team| format!("team-{team}"));
+        response.services.push(ServiceSummary {
+            namespace: namespace.unwrap_or_default(),
+            ..service(&name, NodeKind::Service)
+        });
+        let caller = caller(number).filter(|_| number > 0);
+        response
+            .edges
+            .extend(caller.map(|caller| call(&format!("s{caller}"), &name, "")));
+    }
+    response
+}
+
+/// The names of the nodes that are drawn.
+fn drawn(response: &ServicesResponse, group: Option<&str>) -> Vec<String> {
+    let options = MapOptions {
+        group: group.map(str::to_owned),
+        ..MapOptions::default()
+    };
+    let page = page(&Frame::default(), response, &options);
+    let texts = page.split("<text class=\"name\"").skip(1);
+    texts
+        .map(|text| {
+            let element = text.split("</text>").next().unwrap();
+            element.split(['>', '<']).skip(1).step_by(2).collect()
+        })
+        .collect()
+}
+
+#[test]
+fn large_map_opens_on_few_groups_that_unfold_to_every_service() {
+    for (case, response) in [
+        ("namespaces", company(|number| Some(number / 4), 12)),
+        ("large namespaces", company(|number| Some(number / 4), 2)),
+        ("tree", company(|number| Some(number / 4), 0)),
+        ("star", company(|_| Some(0), 0)),
+        ("cycle", company(|number| Some(number % 299 + 1), 0)),
+        ("no calls", company(|_| None, 0)),
+    ] {
+        let first = drawn(&response, None);
+        assert!((10..=16).contains(&first.len()), "{case}: {first:?}");
+        let mut found = Vec::new();
+        for group in groups::of(&Graph::of(&response)) {
+            let mut members = drawn(&response, Some(group.key));
+            members.retain(|name| !first.contains(name));
+            assert!(members.len() <= groups::MAX_MEMBERS, "{case}");
+            found.extend(members);
+        }
+        found.sort();
+        let all: Vec<_> = Graph::of(&response)
+            .nodes
+            .iter()
+            .map(|node| node.name)
+            .collect();
+        assert_eq!(found, all, "{case}");
+    }
+}
+
+#[test]
+fn large_map_opens_on_a_problem_and_its_path() {
+    let mut response = company(|number| Some(number / 4), 12);
+    add_problem(&mut response, "s100", ProblemKind::Down, &["s25"]);
+    assert_eq!(drawn(&response, None), ["s0", "s1", "s6", "s25", "s100"]);
+    assert!(drawn(&response, Some("s7")).contains(&"s19".to_owned()));
+}
+
+#[test]
+fn same_requests_have_the_same_numbers_on_node_edge_and_in_tables() {
+    let mut shop = shop();
+    shop.services[0].requests = requests(12.3, 0.0275);
+    shop.edges[0].requests = requests(12.1, 0.028);
+    shop.edges[0].requests.p95_seconds = Some(0.095);
+    let page = page_of(&shop);
+    assert_eq!(page.matches("✕ 2.75 %").count(), 3);
+    assert!(
+        !page.contains("12.1/s") && !page.contains("95 ms"),
+        "{page}"
+    );
 }

@@ -9,6 +9,7 @@ use super::*;
 fn report() -> ActivityReport {
     let service = |name: &str, kind, has_calls| ServiceActivity {
         name: name.to_owned(),
+        namespace: String::new(),
         kind,
         has_calls,
         requests: Requests {
@@ -136,6 +137,8 @@ async fn request_without_a_tenant_is_rejected_with_several_tenants() {
         trace_url: String::new(),
     };
     for (path, want) in [
+        ("/api/v1/problems", 401),
+        ("/api/v1/problems?tenant=acme", 200),
         ("/api/v1/service-map", 401),
         ("/api/v1/service-map?tenant=acme", 200),
         ("/api/v1/service?name=shop&tenant=acme", 404),
