@@ -98,6 +98,15 @@ impl<'a> Batch<'a> {
             }
             (bound, _) => bound,
         };
+        self.of_matched_child(bound, matched)
+    }
+
+    /// Reduces the values of events or links to that of each span's first matched one.
+    pub(crate) fn of_matched_child<'b>(
+        &'b self,
+        bound: Bound<'b>,
+        matched: &MatchedChildren,
+    ) -> Bound<'b> {
         match bound {
             Bound::Dictionary(dictionary) => {
                 Bound::Dictionary(self.first_child(dictionary, matched))

@@ -61,7 +61,9 @@ impl<'a> Filter<'a> {
         program: &'a Program,
         matched: &MatchedChildren,
     ) -> Self {
-        Self::with_fields(batch, program, |field| batch.bind_to_spans(field, matched))
+        Self::with_fields(batch, program, |field| {
+            batch.of_matched_child(batch.bind(field), matched)
+        })
     }
 
     fn with_fields(
@@ -289,7 +291,9 @@ impl<'a> Filter<'a> {
                 && (tests.of_links.is_empty()
                     || links().any(|link| all(&tests.of_links, None, link)));
         }
+        // Pairs take quadratic time, so they must stop at the deadline.
         events()
+            .take_while(|_| !self.batch.is_canceled())
             .filter(|event| all(&tests.of_events, *event, None))
             .any(|event| {
                 links().any(|link| {
@@ -311,11 +315,15 @@ impl<'a> Filter<'a> {
         let are_independent = tests.of_both.is_empty();
         matched.events.narrow(events.clone(), |event| {
             let is_pair = |link| is_link(link) && all(&tests.of_both, Some(event), link);
-            is_event(Some(event)) && (are_independent || or_none(links.clone()).any(is_pair))
+            is_event(Some(event))
+                && (are_independent
+                    || !self.batch.is_canceled() && or_none(links.clone()).any(is_pair))
         });
         matched.links.narrow(links, |link| {
             let is_pair = |event| is_event(event) && all(&tests.of_both, event, Some(link));
-            is_link(Some(link)) && (are_independent || or_none(events.clone()).any(is_pair))
+            is_link(Some(link))
+                && (are_independent
+                    || !self.batch.is_canceled() && or_none(events.clone()).any(is_pair))
         });
     }
 

@@ -56,8 +56,6 @@ pub(crate) enum MissingValues {
     Named,
     /// Their labels are left out.
     Omitted,
-    /// They remain missing values, and lists remain lists.
-    Kept,
 }
 
 impl Groups {
@@ -224,14 +222,6 @@ impl Assigner<'_> {
 
 impl MissingValues {
     fn identify(self, mut values: Vec<Value>) -> Vec<Value> {
-        if self == MissingValues::Kept {
-            return values;
-        }
-        for value in &mut values {
-            if let Value::Array(elements) = value {
-                *value = list_label(elements);
-            }
-        }
         if self == MissingValues::Named
             && values.iter().all(Value::is_nil)
             && let Some(first) = values.first_mut()
@@ -243,7 +233,7 @@ impl MissingValues {
 }
 
 /// Returns the label value of a list: its only element, as for most HTTP headers, or text such as `["a","b"]`.
-fn list_label(elements: &[Value]) -> Value {
+pub(crate) fn list_label(elements: &[Value]) -> Value {
     match elements {
         [] => Value::Nil,
         [only] => only.clone(),

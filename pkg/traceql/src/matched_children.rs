@@ -2,6 +2,9 @@
 
 use std::ops::Range;
 
+use crate::bitmap::Bitmap;
+use crate::columns::SpanColumns;
+
 /// The matching events and links of a batch.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MatchedChildren {
@@ -14,6 +17,22 @@ pub(crate) struct MatchedChildren {
 pub(crate) struct MatchedRows {
     /// Rows after its end are in the set, so that most queries need no memory for it.
     is_matched: Vec<bool>,
+}
+
+impl MatchedChildren {
+    /// Applies the matches of an operand to the spans that it has selected.
+    pub(crate) fn narrow_to(&mut self, operand: &Self, selected: &Bitmap, spans: &SpanColumns) {
+        for (own, other, children) in [
+            (&mut self.events, &operand.events, &spans.events),
+            (&mut self.links, &operand.links, &spans.links),
+        ] {
+            if !other.is_matched.is_empty() {
+                for row in selected.rows() {
+                    own.narrow(children.rows(row), |child| other.contains(child));
+                }
+            }
+        }
+    }
 }
 
 impl MatchedRows {

@@ -367,15 +367,21 @@ impl Spansets {
                 left,
                 right,
             } => {
-                let left = match operator {
-                    // The spans of the left side are not in the result, so their events and links are not either.
+                // Each side sees the events and links that matched before the operator.
+                let (mut of_left, mut of_right) = (matched.clone(), matched.clone());
+                let left = left.evaluate(batch, rows.clone(), groups, &mut of_left);
+                let right = right.evaluate(batch, rows, groups, &mut of_right);
+                let returns_only_right = matches!(
+                    operator,
                     SpansetOperator::Structural {
                         selection: RelationSelection::Related | RelationSelection::NotRelated,
                         ..
-                    } => left.evaluate(batch, rows.clone(), groups, &mut matched.clone()),
-                    _ => left.evaluate(batch, rows.clone(), groups, matched),
-                };
-                let right = right.evaluate(batch, rows, groups, matched);
+                    }
+                );
+                if !returns_only_right {
+                    matched.narrow_to(&of_left, &left, batch.spans);
+                }
+                matched.narrow_to(&of_right, &right, batch.spans);
                 if *operator == SpansetOperator::Or {
                     let mut rows = left;
                     rows.unite(&right);

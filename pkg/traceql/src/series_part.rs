@@ -5,7 +5,7 @@ use crate::batch::{Batch, Bound, Dictionary, Numbers};
 use crate::buckets::{doubling, fine_bucket};
 use crate::cells::Cells;
 use crate::exemplars::{Exemplars, LabelSource};
-use crate::grouping::{Assigner, Groups, MissingValues, nil_label};
+use crate::grouping::{Assigner, Groups, MissingValues, list_label, nil_label};
 use crate::limits::{EvaluationError, check_size};
 use crate::matched_children::MatchedChildren;
 use crate::pipeline::Selection;
@@ -57,7 +57,10 @@ impl SeriesPart {
 
         let dictionaries = query.by.iter().map(|attribute| {
             let bound = batch.bind_to_spans(&attribute.field, matched);
-            let dictionary = bound.into_dictionary_of(&selected);
+            let mut dictionary = bound.into_dictionary_of(&selected);
+            if !plan.options.keeps_lists {
+                dictionary.replace_lists(list_label);
+            }
             if is_well_known(&attribute.field) {
                 dictionary.with_default(nil_label())
             } else {
@@ -70,9 +73,7 @@ impl SeriesPart {
             range: &plan.range,
             starts_ns: &batch.spans.starts_ns,
             max_cells: plan.options.max_cells.min(u32::MAX as usize),
-            missing: if plan.options.keeps_lists {
-                MissingValues::Kept
-            } else if query.function.has_buckets() {
+            missing: if plan.options.keeps_lists || query.function.has_buckets() {
                 MissingValues::Omitted
             } else {
                 MissingValues::Named

@@ -121,7 +121,7 @@ impl SummaryPart {
             range: &whole.unwrap_or(plan.range),
             starts_ns: &spans.starts_ns,
             max_cells: plan.options.max_cells,
-            missing: MissingValues::Kept,
+            missing: MissingValues::Omitted,
         };
         let found = assigner.assign(rows, &by)?;
 

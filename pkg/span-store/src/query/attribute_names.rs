@@ -16,6 +16,9 @@ use crate::block_reader::{BlockError, BlockReader, FooterCache};
 use crate::log::record::Record;
 use crate::protobuf::messages;
 
+/// The most attributes that are narrowed by a filter. That loads a column for each.
+const MAX_FILTERED_NAMES: usize = 250;
+
 /// Attributes with their scopes.
 pub type AttributeNames = BTreeSet<(Scope, Arc<str>)>;
 
@@ -55,8 +58,8 @@ impl QueryRunner {
         Ok(progress.finish(names.into_iter().flatten().collect()))
     }
 
-    /// Returns the attributes of the spans that match a filter and start in the time range. Without a condition, this is
-    /// [`Self::attribute_names`], which reads much less. This blocks the thread.
+    /// Returns the attributes of the spans that match a filter and start in the time range. Without a condition, or
+    /// with too many attributes, this is [`Self::attribute_names`], which reads much less. This blocks the thread.
     ///
     /// # Errors
     ///
@@ -82,7 +85,14 @@ impl QueryRunner {
             has_all_attributes: true,
             ..filter.projection()
         };
-        self.run(&MatchingNames { filter, projection }, scope)
+        let all = self.attribute_names(scope)?;
+        if all.part.len() > MAX_FILTERED_NAMES {
+            return Ok(all);
+        }
+        match self.run(&MatchingNames { filter, projection }, scope) {
+            Err(QueryError::TooMuchMemory(_)) => Ok(all),
+            outcome => outcome,
+        }
     }
 }
 

@@ -929,3 +929,13 @@ fn names_and_elements_of_lists_follow_the_filter() {
         assert_eq!(values.unwrap().part, [1, 2].map(Value::Int), "{blocks}");
     }
 }
+
+#[test]
+fn thousands_of_names_are_listed_without_loading_their_columns() {
+    let mut span = span(1, 1, 0, START_NS, "a");
+    span.attributes = (0..2_500).map(|key| int(&format!("k{key}"), 1)).collect();
+    let store = Store::with_pushes(&[vec![service("shop", vec![span])]], 0);
+    let filter = condition("{ span.k2499 = 1 }");
+    let names = runner().matching_attribute_names(Some(&filter), &store.scope());
+    assert_eq!(names.unwrap().part.len(), 2_501);
+}

@@ -168,6 +168,18 @@ impl<'a> Dictionary<'a> {
         Self { default, ..self }
     }
 
+    /// Replaces each list once, so that all series with it share the replacement.
+    pub(crate) fn replace_lists(&mut self, replace: fn(&[Value]) -> Value) {
+        if !self.iter().any(|value| matches!(value, Value::Array(_))) {
+            return;
+        }
+        for value in self.values.to_mut().iter_mut().chain([&mut self.default]) {
+            if let Value::Array(elements) = value {
+                *value = replace(elements);
+            }
+        }
+    }
+
     /// Returns all distinct values.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Value> {
         (0..self.len()).map(|index| self.get(index))

@@ -404,6 +404,8 @@ fn by_takes_the_event_or_link_that_matched() {
         ("{} > { .level = `error` }", ".level", r#""error" 1"#),
         ("{ .level = `error` } > {}", ".level", r#""info" 1"#),
         ("{ link.n > 1 }", "link.n", "2 2"),
+        ("{ link.n > 1 } && ({} | max(link.n) = 1)", "link.n", "2 2"),
+        ("({ link.n > 1 } | count() > 9) || {}", "link.n", "1 2"),
         ("{ link.n > 1 || .level = `none` }", "link.n", "2 2"),
         ("{ link.n > 1 } | sum(link.n) = 4", "link.n", "2 2"),
     ] {
@@ -414,6 +416,12 @@ fn by_takes_the_event_or_link_that_matched() {
             "{query}"
         );
     }
+}
+
+#[test]
+fn aggregates_skip_spans_without_events() {
+    let query = "{} | min(event:timeSinceStart) < 1ms | count_over_time() by (name)";
+    assert_eq!(instant_lines(query, &[span(1, 1, 0, "A", 1, 1)]), [""; 0]);
 }
 
 #[test]
