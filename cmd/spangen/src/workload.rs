@@ -16,6 +16,7 @@ use crate::trace::Trace;
 
 /// The source of traces.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "a run has only one")]
 pub(crate) enum Source {
     /// A model of services that call each other.
     Topology(Topology),

@@ -59,7 +59,7 @@ pub(crate) fn align(edge: &mut EdgeSummary, service: &ServiceSummary) {
     }
     // A call also fails if only the client says so, as after a timeout.
     let failed = calls.errors_per_second * served.per_second / calls.per_second;
-    let has_own_errors = !is_unpaired && failed > served.errors_per_second * (1.0 + TOLERANCE);
+    let has_own_errors = failed > served.errors_per_second * (1.0 + tolerance);
     edge.requests = RequestStats {
         errors_per_second: if has_own_errors {
             failed

@@ -243,12 +243,12 @@ fn basis(frame: &Frame, subject: &Subject, findings: &Findings) -> Markup {
                 @if findings.traces.is_empty() { "No spans are stored " } @else { "These are the last spans, " }
                 (period) "."
             }
-        } @else if findings.spans > 0 {
+        } @else if findings.spans > 0 && (findings.bad > 0 || findings.incomplete.is_none()) {
             p.dim #basis {
                 (exact(findings.bad)) " of " (counted(findings.spans.max(findings.bad), noun)) " " (period)
                 @if subject.kind != ProblemKind::Slow { " failed. " }
                 @else if findings.has_before { " were slower than 99 % of those before. " }
-                @else { " took about the typical time or longer. No spans from before the problem are stored. " }
+                @else { " took about the typical time or longer. No successful spans from before the problem were found. " }
                 @if findings.basis == Basis::Calls { "These are the spans of the callers. " }
                 @if findings.is_shortened { "Only this last part of the problem was read. " }
                 "Numbers count stored spans, and are not corrected for sampling."

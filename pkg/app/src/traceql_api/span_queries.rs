@@ -141,7 +141,7 @@ impl SpanQueries {
     }
 
     /// Returns how long the spans of these tenants are stored: the longest time of any of them.
-    pub(super) fn retention(&self, tenants: &[TenantId]) -> Duration {
+    pub(crate) fn retention(&self, tenants: &[TenantId]) -> Duration {
         let retention = |tenant| {
             let storage = self.0.block_storage.as_ref();
             let in_storage = storage.and_then(|storage| storage.retention(tenant));

@@ -319,6 +319,12 @@ impl Ui {
         let step = format!("{}s", step_ns as f64 / 1e9);
         let mut parameters = vec![("q", request.query.clone()), ("step", step)];
         parameters.extend(period.seconds());
+        parameters.extend(
+            answer
+                .incomplete
+                .as_ref()
+                .map(|_| ("partial", "true".to_owned())),
+        );
         Ok(QueryResult {
             outcome: Outcome::Graph(query_results::graph(expression, &answer.result, &range)),
             incomplete: answer.incomplete,
@@ -346,6 +352,12 @@ impl Ui {
         let answer = self.queries.metrics(tenants, question).await?;
         let mut parameters = vec![("q", request.query.clone())];
         parameters.extend(period.seconds());
+        parameters.extend(
+            answer
+                .incomplete
+                .as_ref()
+                .map(|_| ("partial", "true".to_owned())),
+        );
         Ok(QueryResult {
             outcome: Outcome::Comparison(differences::comparison(
                 &request.query,

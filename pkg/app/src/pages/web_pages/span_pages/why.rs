@@ -5,7 +5,7 @@ mod reader;
 mod selectors;
 mod tables;
 
-use api::problems::ProblemKind;
+use api::problems::{Problem, ProblemKind};
 use api::services::ServicesResponse;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
@@ -110,7 +110,7 @@ pub(in super::super) async fn page(
         if listed.is_some() && settled > since + SETTLE_SECONDS {
             end = end.min(settled);
         }
-        let before_end = since.saturating_sub(GAP_SECONDS).max(1);
+        let before_end = asked.end_of_usual(&map.verdict.ended);
         let mut inquiry = Inquiry {
             reader: Reader::new(&ui.queries, &viewer.tenant),
             service: &asked.service,
@@ -118,6 +118,14 @@ pub(in super::super) async fn page(
             during: (since.max(end.saturating_sub(DURING_SECONDS)), end),
             before: (before_end.saturating_sub(BEFORE_SECONDS), before_end),
         };
+        let retention = ui.queries.retention(std::slice::from_ref(&viewer.tenant));
+        if listed.is_some()
+            && inquiry.before.0 < (now_ms / 1_000).saturating_sub(retention.as_secs())
+        {
+            inquiry
+                .reader
+                .note("spans from before the problem may have expired".to_owned());
+        }
         if config.local_blocks.filter_server_spans {
             inquiry
                 .reader
@@ -140,6 +148,21 @@ pub(in super::super) async fn page(
 impl Parameters {
     fn end_ms(&self, now_ms: u64) -> u64 {
         self.until_ms.unwrap_or(now_ms).min(now_ms)
+    }
+
+    /// Returns the end of the time to compare with, in seconds. It is before earlier slowdowns of the service,
+    /// whose durations would count as usual. `ended` has the latest problem first.
+    fn end_of_usual(&self, ended: &[Problem]) -> u64 {
+        let before = |ms: u64| (ms / 1_000).saturating_sub(GAP_SECONDS).max(1);
+        let mut end = before(self.since_ms);
+        for earlier in ended {
+            let until = earlier.until_ms.unwrap_or(0).unsigned_abs() / 1_000;
+            let is_slowdown = earlier.service == self.service && earlier.kind == ProblemKind::Slow;
+            if is_slowdown && self.kind == earlier.kind && until + BEFORE_SECONDS > end {
+                end = end.min(before(earlier.since_ms.unsigned_abs()));
+            }
+        }
+        end
     }
 }
 
@@ -276,5 +299,34 @@ impl Inquiry<'_> {
             span.attributes.clear();
         }
         findings.query = spans;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slowdown_that_returns_is_compared_with_the_time_before_the_first() {
+        let slow = |(service, since, until): (&str, i64, i64)| Problem {
+            service: service.to_owned(),
+            kind: ProblemKind::Slow,
+            since_ms: since * 1_000,
+            until_ms: Some(until * 1_000),
+            ..Problem::default()
+        };
+        let asked = Parameters {
+            service: "db".to_owned(),
+            kind: ProblemKind::Slow,
+            since_ms: 2_000_000,
+            until_ms: None,
+        };
+        let ended = [
+            ("db", 1_700, 1_900),
+            ("web", 1_000, 1_800),
+            ("db", 900, 1_100),
+        ];
+        assert_eq!(asked.end_of_usual(&[]), 1_970);
+        assert_eq!(asked.end_of_usual(&ended.map(slow)), 1_670);
     }
 }

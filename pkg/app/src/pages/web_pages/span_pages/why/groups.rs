@@ -27,7 +27,6 @@ pub(super) struct Group {
     /// Whether other spans only have the same pattern.
     pub(super) has_variants: bool,
     pub(super) spans: u64,
-    pub(super) errors: u64,
     /// The median duration; with variants, the weighted mean of their medians.
     pub(super) typical_ns: f64,
     pub(super) p99_ns: u64,
@@ -89,7 +88,6 @@ pub(super) fn merged(by: &[&'static str], mut summary: Vec<SummaryGroup>) -> Vec
             fields,
             has_variants: false,
             spans: found.spans,
-            errors: found.errors,
             typical_ns: median_ns as f64,
             p99_ns,
         };
@@ -98,7 +96,6 @@ pub(super) fn merged(by: &[&'static str], mut summary: Vec<SummaryGroup>) -> Vec
                 (group.total_ns() + new.total_ns()) / (group.spans + new.spans) as f64;
             group.has_variants = true;
             group.spans += new.spans;
-            group.errors += new.errors;
         } else {
             groups.insert(key, new);
         }

@@ -130,12 +130,15 @@ impl Inquiry<'_> {
         let bad = side.spans.narrowed(&side.is_bad).with("kind != consumer");
         let spans = format!("(({bad}) << {{ kind = consumer }}) !<< (({bad}) << {{ {REQUESTS} }})");
         let groups = self.reader.groups(&spans, &OPERATION, self.during).await;
+        // The errors of a summary lack a 5xx without a status.
+        let failed = format!("{spans} | {{ {FAILED} }}");
+        let failed = self.reader.groups(&failed, &OPERATION, self.during).await;
         table(Topic::Callers, &spans, self.during, &groups, |group| {
             vec![
                 group.text(&["name"]),
                 group.text(&[SERVICE]),
                 exact(group.spans),
-                exact(group.errors),
+                exact(group.among(&failed).map_or(0, |failed| failed.spans)),
                 typical(group),
             ]
         })
