@@ -77,6 +77,12 @@ impl MemoryThresholds {
         MemoryBudget::with_cpu_queue(self.in_flight, CpuFairQueue::new(tasks, quota))
     }
 
+    /// Returns the memory for the history of the web pages, in bytes. It can grow after requests are rejected, so
+    /// it must fit between the thresholds.
+    pub(crate) fn for_history(self, wanted: ByteSize) -> usize {
+        wanted.as_u64().min(self.limit / 16) as usize
+    }
+
     /// Returns memory use relative to the soft threshold. At 1.0 the process starts to reject
     /// requests.
     pub(crate) fn relative_use(self) -> f64 {

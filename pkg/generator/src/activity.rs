@@ -42,6 +42,9 @@ const VERDICT_INTERVAL_MS: i64 = 4_000;
 /// limit is reached, in milliseconds.
 const RECORDED_AFTER_VIEW_MS: i64 = 60 * 60_000;
 
+/// The size of a series in the three baselines, in bytes. A native histogram takes more.
+const BASELINE_BYTES_PER_SERIES: usize = 12;
+
 /// The most services for which the last hour is kept, for each tenant.
 const MAX_SERVICES: usize = 1_000;
 
@@ -106,8 +109,8 @@ impl ActivityMemory {
         self.0.used.load(Ordering::Relaxed)
     }
 
-    fn has_room(&self) -> bool {
-        self.used() < self.0.limit
+    fn has_room(&self, more_bytes: usize) -> bool {
+        self.used() + more_bytes < self.0.limit
     }
 
     /// Replaces the size of one tenant's activity.
@@ -127,7 +130,7 @@ impl Activity {
     /// Starts recording, if the memory limit of all tenants allows it.
     pub(crate) fn start(memory: ActivityMemory, source: &Aggregator, now_ms: i64) -> Self {
         let mut recorded = Recorded::default();
-        if memory.has_room() || source.tables.problems.is_some() {
+        if memory.has_room(0) || source.tables.problems.is_some() {
             recorded.start(source, now_ms);
         }
         Self {
@@ -150,8 +153,10 @@ impl Activity {
     /// Renews the verdict and its gauge. An idle tenant needs this, too: it may be silent.
     pub(crate) fn judge(&self, source: &Aggregator, now_ms: i64) {
         let mut recorded = self.recorded.lock();
-        recorded.judge(source, now_ms);
-        problems::write(source, &recorded.detector.verdict().problems, now_ms);
+        if self.retain_if_allowed(&mut recorded, source, now_ms) {
+            recorded.judge(source, now_ms);
+            problems::write(source, &recorded.detector.verdict().problems, now_ms);
+        }
     }
 
     /// Moves the baselines forward for a tenant that was idle since the last call. Without this,
@@ -167,20 +172,30 @@ impl Activity {
     /// collection removes the exemplars that it sends.
     pub(crate) fn record(&self, source: &Aggregator, now_ms: i64) {
         let mut recorded = self.recorded.lock();
+        if self.retain_if_allowed(&mut recorded, source, now_ms) {
+            recorded.record_traces(source, now_ms);
+            recorded.advance(source, now_ms);
+            self.account(&mut recorded);
+        }
+    }
+
+    /// Returns whether the tenant may be recorded, and deletes its activity if not. This comes before the counts
+    /// are copied, because one copy of a flood of series can make the process reject all tenants.
+    fn retain_if_allowed(&self, recorded: &mut Recorded, source: &Aggregator, now_ms: i64) -> bool {
         let is_viewed = recorded
             .viewed_ms
             .is_some_and(|viewed_ms| now_ms - viewed_ms < RECORDED_AFTER_VIEW_MS);
+        let baselines = source.registry.active().series as usize * BASELINE_BYTES_PER_SERIES;
         // Alerts on the gauge must not depend on the memory that other tenants use.
-        if is_viewed || source.tables.problems.is_some() || self.memory.has_room() {
-            recorded.record_traces(source, now_ms);
-            recorded.advance(source, now_ms);
-        } else {
-            *recorded = Recorded {
-                bytes: recorded.bytes,
-                ..Recorded::default()
-            };
+        let is_allowed = is_viewed
+            || source.tables.problems.is_some()
+            || self
+                .memory
+                .has_room(baselines.saturating_sub(recorded.bytes));
+        if !is_allowed {
+            self.memory.replace(std::mem::take(recorded).bytes, 0);
         }
-        self.account(&mut recorded);
+        is_allowed
     }
 
     fn account(&self, recorded: &mut Recorded) {

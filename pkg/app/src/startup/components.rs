@@ -18,6 +18,7 @@ use crate::component_metrics::ComponentMetrics;
 use crate::config::AppConfig;
 use crate::error::StartError;
 use crate::generator_role::GeneratorRole;
+use crate::memory_limit::MemoryThresholds;
 use crate::shutdown_group::ShutdownGroup;
 
 /// Directory for saved series, in the data directory.
@@ -76,6 +77,7 @@ pub(super) fn start_generator(common: &Common<'_>) -> Result<GeneratorRole, Star
         common.metrics.span_store.clone(),
     )
     .map_err(StartError::SpanStore)?;
+    let thresholds = MemoryThresholds::new(common.config.memory_limit);
     let dependencies = Dependencies {
         overrides: common.overrides.clone(),
         remote_write: Some(remote_write.clone()),
@@ -90,7 +92,7 @@ pub(super) fn start_generator(common: &Common<'_>) -> Result<GeneratorRole, Star
         state_dir: Some(storage.join(STATE_DIR)),
         retire_after: config.retire_idle_tenants_after,
         activity: match common.config.ui.enabled {
-            true => ActivityMemory::new(common.config.ui.history_memory.as_usize()),
+            true => ActivityMemory::new(thresholds.for_history(common.config.ui.history_memory)),
             false => ActivityMemory::default(),
         },
         span_store: Some(Arc::new(span_store)),

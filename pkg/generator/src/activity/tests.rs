@@ -210,6 +210,18 @@ fn idle_time_does_not_lower_the_rate_of_what_comes_after_it() {
 }
 
 #[test]
+fn counts_are_not_copied_if_the_copies_would_exceed_the_limit() {
+    for (limit, is_recorded) in [(100, false), (1 << 20, true)] {
+        let memory = ActivityMemory::new(limit);
+        let mut tenant = Tenant::new(memory.clone());
+        tenant.call(false);
+        tenant.wait(15);
+        tenant.instance.collect(CollectionKind::Regular);
+        assert_eq!(memory.used() > 0, is_recorded, "{limit}");
+    }
+}
+
+#[test]
 fn reports_of_nodes_add_up() {
     let mut tenant = Tenant::new(ActivityMemory::new(1 << 20));
     tenant.call_for_a_minute(30, 3);
