@@ -52,7 +52,7 @@ pub enum State {
 pub struct Problem {
     /// The name of the service, database or external system. Empty if no spans arrive at all.
     pub service: String,
-    /// What is wrong with it.
+    /// The kind of the problem.
     pub kind: ProblemKind,
     /// The estimated start, in milliseconds since the Unix epoch.
     pub since_ms: i64,
@@ -65,7 +65,7 @@ pub struct Problem {
     pub affected: Vec<String>,
 }
 
-/// What is wrong with a service.
+/// The kind of a problem.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemKind {

@@ -20,7 +20,7 @@ const MAX_CHARACTERS: usize = 400;
 pub struct Subject {
     /// The origin. Empty if all spans have stopped.
     pub service: String,
-    /// What is wrong with it.
+    /// The kind of the problem.
     pub kind: ProblemKind,
     /// The start, in milliseconds since 1970.
     pub since_ms: i64,
@@ -42,7 +42,7 @@ pub enum Basis {
     LastSpans,
 }
 
-/// What the stored spans say about a problem.
+/// The evidence for a problem in the stored spans.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
     /// The spans that were read.

@@ -8,7 +8,7 @@ const LOG_OFFSET_SECONDS: f64 = 0.05;
 /// spoil the usual mean for hours.
 const MAX_SECONDS: f64 = 3_600.0;
 
-/// What was counted. An empty name stands for any that is unknown, as in overflow series.
+/// The subject of some counts. An empty name is unknown, as in overflow series.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     /// The spans of a service, of any kind. They only show that it is alive.

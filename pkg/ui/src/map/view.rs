@@ -10,7 +10,7 @@ use crate::elements::name;
 use crate::format::counted;
 use crate::frame::Frame;
 
-/// What the map shows.
+/// The content of the map.
 pub(super) struct View<'a> {
     pub(super) graph: Graph<'a>,
     pub(super) part: Part<'a>,

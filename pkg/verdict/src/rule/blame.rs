@@ -36,13 +36,13 @@ struct Attribution<'a> {
 /// The excess of a service in one window.
 #[derive(Clone, Copy)]
 struct Balance {
-    /// What its requests have, without the time in the network.
+    /// The excess of its requests, without the time in the network.
     handled: f32,
     /// The part of `handled` that its own spans show.
     own: f32,
-    /// What its calls have.
+    /// The excess of its calls.
     called: f32,
-    /// What it loses in the network, or in a server without spans.
+    /// The excess in the network, or in a server without spans.
     network: f32,
 }
 

@@ -38,7 +38,7 @@ const RAISED_SCORE: f32 = 3.0;
 /// The part of each threshold that keeps a known problem going, so that it does not flap.
 pub(super) const HYSTERESIS: f32 = 0.6;
 
-/// What spreads from a service to its callers.
+/// An effect that spreads from a service to its callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Symptom {
     /// Measured in failed requests.
