@@ -291,32 +291,36 @@ impl Shared {
             ClockState::Unchecked => 0,
             ClockState::Trusted | ClockState::Wrong { .. } => now_ms,
         };
-        self.spool
-            .enforce(&tenant.spool, expiry_ms, |id, position, bound| {
-                let owner = if id == tenant.id() {
-                    Some(Arc::clone(tenant))
-                } else {
-                    self.tenants.lock().get(id).cloned()
-                };
-                let Some(owner) = owner else {
-                    return;
-                };
-                let reason = match bound {
-                    Bound::Bytes => DropReason::SpoolFull,
-                    Bound::Age => DropReason::SpoolAge,
-                };
-                let samples = owner.skip_to(position, reason);
-                if samples > 0
-                    && let Some(suppressed) = self.bound_log.admit()
-                {
-                    tracing::error!(
-                        tenant = %id,
-                        samples,
-                        suppressed,
-                        "spool exceeds its bounds, dropping the oldest samples"
-                    );
-                }
-            });
+        let removed = |id: &TenantId, position: u64, bound: Bound| {
+            let owner = if id == tenant.id() {
+                Some(Arc::clone(tenant))
+            } else {
+                self.tenants.lock().get(id).cloned()
+            };
+            let Some(owner) = owner else {
+                return;
+            };
+            let reason = match bound {
+                Bound::Bytes => DropReason::SpoolFull,
+                Bound::Age => DropReason::SpoolAge,
+            };
+            let samples = owner.skip_to(position, reason)
+                + owner.skip_parked_to(position, reason, &self.metrics);
+            if samples > 0
+                && let Some(suppressed) = self.bound_log.admit()
+            {
+                tracing::error!(
+                    tenant = %id,
+                    samples,
+                    suppressed,
+                    "spool exceeds its bounds, dropping the oldest samples"
+                );
+            }
+        };
+        if let Some(end) = tenant.expire_parked(expiry_ms) {
+            removed(tenant.id(), end, Bound::Age);
+        }
+        self.spool.enforce(&tenant.spool, expiry_ms, removed);
         tenant.metrics.bytes(tenant.spool.extent().bytes);
         for queue in tenant.queues() {
             queue.update_metrics(now_ms);

@@ -155,9 +155,7 @@ impl Spool {
     ) {
         let tenant = spool.tenant();
         let config = &self.shared.config;
-        let max_age_ms = i64::try_from(config.max_age.as_millis()).unwrap_or(i64::MAX);
-        let is_too_old =
-            |newest_ms: i64| max_age_ms > 0 && newest_ms.saturating_add(max_age_ms) < now_ms;
+        let is_too_old = |newest_ms: i64| config.is_too_old(newest_ms, now_ms);
         while spool.oldest_segment_ms().is_some_and(is_too_old)
             && let Some(first) = spool.remove_oldest()
         {

@@ -280,6 +280,60 @@ impl TenantQueues {
         queues.map(|queue| queue.skip_to(position, reason)).sum()
     }
 
+    /// Skips the samples before a position for the destinations without a queue, as
+    /// [`Self::skip_to`] does for the others. Returns how many the configured ones lose. The loss of
+    /// the others is logged, and their cursors go with the last samples.
+    pub(crate) fn skip_parked_to(
+        &self,
+        position: u64,
+        reason: DropReason,
+        metrics: &RemoteWriteMetrics,
+    ) -> u64 {
+        let state = &mut *self.state.write();
+        let (mut counted, mut samples) = (0_u64, 0_u64);
+        for (key, progress) in &mut state.parked {
+            let lost = progress.skip_to(position);
+            if lost == 0 {
+                continue;
+            }
+            self.save_progress(*key, progress);
+            match endpoint_name(&state.wanted, *key) {
+                Some(name) => {
+                    metrics.for_tenant(self.id(), &name).dropped(reason, lost);
+                    counted += lost;
+                }
+                None => samples += lost,
+            }
+        }
+        if samples > 0 {
+            tracing::warn!(
+                tenant = %self.id(),
+                samples,
+                reason = <&'static str>::from(reason),
+                "destination of an earlier process is no longer configured, dropping its oldest samples"
+            );
+        }
+        if state.wanted.endpoints.is_empty() && position >= self.spool.extent().end {
+            for (key, _) in state.parked.drain(..) {
+                cursor::remove(&cursor::path(self.spool.directory(), key));
+            }
+        }
+        counted
+    }
+
+    /// Removes all segments if their samples exceed the maximum age and only destinations without a
+    /// queue wait for them. Returns the position after them. The bounds of the spool spare the last
+    /// segment, which nothing else would ever remove.
+    pub(crate) fn expire_parked(&self, now_ms: i64) -> Option<u64> {
+        let (state, extent) = (self.state.read(), self.spool.extent());
+        let waits = |(_, parked): &(u64, Progress)| parked.pending(extent.end) > 0;
+        let is_expired = state.parked.iter().any(waits)
+            && self.spool.config().is_too_old(extent.newest_ms, now_ms)
+            && !state.is_exporting
+            && state.queues.iter().all(|queue| queue.pending() == 0);
+        (is_expired && self.spool.remove_all_if_before(extent.end)).then_some(extent.end)
+    }
+
     /// Changes the destinations.
     ///
     /// 1. A queue or cursor continues with the destination of its key, which is its name or
@@ -288,7 +342,8 @@ impl TenantQueues {
     ///    changed address loses no samples.
     /// 3. Queues that are still left are removed, and their pending samples are dropped.
     ///
-    /// Without any destination, cursors of an earlier process are kept for the next one.
+    /// Without any destination, cursors of an earlier process are kept for the next one, until
+    /// their samples exceed the maximum age.
     pub(crate) fn set_destinations(
         self: &Arc<Self>,
         wanted: &TenantDestinations,
@@ -390,10 +445,8 @@ impl TenantQueues {
             Previous::Parked(key, progress) => {
                 cursor::remove(&cursor::path(self.spool.directory(), key));
                 let lost = progress.pending(self.spool.extent().end);
-                let keys = destination_keys(&former.endpoints).into_iter();
-                let mut names = keys.zip(endpoint_names(&former.endpoints));
-                match names.find(|(known, _)| *known == key) {
-                    Some((_, name)) => {
+                match endpoint_name(former, key) {
+                    Some(name) => {
                         let of_queue = metrics.for_tenant(self.id(), &name);
                         of_queue.dropped(DropReason::DestinationRemoved, lost);
                         (lost, "was removed")
@@ -425,4 +478,11 @@ impl Previous {
             Self::Parked(key, _) => *key,
         }
     }
+}
+
+/// Returns the name in metrics of the destination with a key; `None` if it is not among these.
+fn endpoint_name(destinations: &TenantDestinations, key: u64) -> Option<String> {
+    let keys = destination_keys(&destinations.endpoints).into_iter();
+    let mut names = keys.zip(endpoint_names(&destinations.endpoints));
+    names.find(|(known, _)| *known == key).map(|(_, name)| name)
 }

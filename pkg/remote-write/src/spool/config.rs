@@ -46,6 +46,13 @@ const MAX_SEGMENT_BYTES: u64 = 8 << 20;
 const MIN_SEGMENT_BYTES: u64 = 128 << 10;
 
 impl SpoolConfig {
+    /// Returns whether a sample exceeds the maximum age. Times are in milliseconds since the Unix
+    /// epoch.
+    pub(crate) fn is_too_old(&self, sample_ms: i64, now_ms: i64) -> bool {
+        let max_age_ms = i64::try_from(self.max_age.as_millis()).unwrap_or(i64::MAX);
+        max_age_ms > 0 && sample_ms.saturating_add(max_age_ms) < now_ms
+    }
+
     /// Returns the size in bytes at which a segment is ended. Segments are removed as a whole, and
     /// the last one never, so each has to be a small part of what a tenant may use.
     pub(crate) fn segment_bytes(&self, tenants: u64) -> u64 {

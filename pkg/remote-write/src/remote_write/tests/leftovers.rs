@@ -94,3 +94,58 @@ async fn cursor_without_pending_samples_does_not_keep_a_tenant_in_memory() {
     drop(writer);
     assert!(fixture.remote_write.0.all().is_empty());
 }
+
+#[tokio::test]
+async fn samples_without_a_usable_destination_go_at_the_maximum_age() {
+    let (_, url) = TestDestination::ruled(|_| Some(response_with(503, &[], ""))).await;
+    let secrets = tempfile::tempdir().unwrap();
+    let unusable = behind(&secrets.path().join("token"), to(&[("sink", &url)]));
+    let max_age = Duration::from_secs(3600);
+    let expiry_nanos = (point(2.0).timestamp_ms as u64 + 3_600_000) * 1_000_000;
+    for (name, wanted, counted, keeps_cursor) in
+        [("none", to(&[]), 0, false), ("unusable", unusable, 2, true)]
+    {
+        let first = start(vec![endpoint(&url)], false);
+        let writer = first.writer("acme");
+        write_one(&writer, 1.0);
+        write_one(&writer, 2.0);
+        drop(writer);
+        let directory = first.stop().await;
+
+        let config = RemoteWriteConfig {
+            endpoints: vec![],
+            add_org_id_header: false,
+            spool: SpoolConfig {
+                max_age,
+                ..spool(&directory)
+            },
+        };
+        let mut registry = telemetry::new_metrics_registry();
+        let metrics = RemoteWriteMetrics::register(&mut registry);
+        let (clock, tasks) = (Clock::manual(expiry_nanos), TaskGroup::new());
+        let next = Fixture {
+            remote_write: RemoteWrite::start(config, metrics, clock.clone(), &tasks).unwrap(),
+            destinations: wanted,
+            registry,
+            tasks,
+            directory,
+        };
+        let shared = &next.remote_write.0;
+        next.remote_write.resume(|_| next.destinations.clone());
+        let writer = next.writer("acme");
+        shared.sweep();
+        assert_eq!(next.remote_write.unsent_samples(&id("acme")), 2, "{name}");
+        assert!(writer.tenant.spool.segment_at(0).is_ok(), "{name}");
+
+        clock.set(expiry_nanos + 1_000_000);
+        shared.sweep();
+        assert!(writer.is_delivered(), "{name}");
+        assert_eq!(writer.tenant.spool.extent().bytes, 0, "{name}");
+        let dropped = next.count("samples_dropped_total spool_age");
+        assert_eq!(dropped, counted, "{name}");
+        drop(writer);
+        assert!(shared.all().is_empty(), "{name}");
+        let directory = shared.spool.directory(&id("acme"));
+        assert_eq!(directory.exists(), keeps_cursor, "{name}");
+    }
+}
