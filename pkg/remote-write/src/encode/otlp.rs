@@ -2,7 +2,8 @@
 //! Queues, retries and credentials are those of remote write.
 //!
 //! The spool always has cumulative samples. For delta temporality, each queue remembers the last
-//! totals that it has sent (`delta.rs`).
+//! totals that it has sent (`delta.rs`). It also does so for histograms with fractional counts, so
+//! that rounding does not lower them.
 //!
 //! Sources: <https://opentelemetry.io/docs/specs/otlp/> and
 //! <https://opentelemetry.io/docs/specs/otel/compatibility/prometheus_and_openmetrics/>.

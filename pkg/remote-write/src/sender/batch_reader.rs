@@ -11,7 +11,6 @@ use telemetry::Expected as _;
 use super::destination::Destination;
 use super::progress::RecordRead;
 use super::queue::Queue;
-use crate::config::Temporality;
 use crate::encode::otlp::writer::OtlpWriter;
 use crate::encode::writer::RequestWriter;
 use crate::encode::{Protocol, Remainder, Request, RowEncoder};
@@ -88,10 +87,16 @@ impl BatchReader {
             if !protocol.is_otlp() {
                 return Box::new(RequestWriter::new(protocol, max_samples, rules));
             }
-            let is_delta = destination.config.temporality == Temporality::Delta;
-            let delta = is_delta.then(|| queue.delta_converter());
+            let (temporality, converter) = (destination.config.temporality, queue.converter());
             let names = Arc::clone(&destination.otlp_names);
-            Box::new(OtlpWriter::new(protocol, max_samples, rules, names, delta))
+            Box::new(OtlpWriter::new(
+                protocol,
+                max_samples,
+                rules,
+                names,
+                temporality,
+                converter,
+            ))
         };
         let position = queue.progress().read_position();
         let completed = queue.progress().shard_positions();

@@ -1,8 +1,7 @@
 //! A queue: the samples of one tenant that one destination does not have yet.
 //!
 //! The samples themselves are in the spool on disk. The queue holds what lasts from one run to the
-//! next: the delivery progress with its cursor on disk, the back-off, and the baselines of delta
-//! temporality.
+//! next: the delivery progress with its cursor on disk, the back-off, and the baselines of OTLP.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -21,9 +20,9 @@ use super::destination::Destination;
 use super::last_error::{LastError, LastErrors};
 use super::progress::{Progress, RecordRead};
 use super::tenant_queues::TenantQueues;
-use crate::config::Temporality;
+use crate::config::{ExportProtocol, Temporality};
 use crate::encode::otlp::baseline_file;
-use crate::encode::otlp::delta::{Baselines, DeltaConverter};
+use crate::encode::otlp::delta::{Baselines, SampleConverter};
 use crate::metrics::{DropReason, TenantMetrics};
 use crate::spool::{TenantSpool, cursor};
 
@@ -33,7 +32,7 @@ pub(crate) struct Queue {
     /// The key of the destination, which names the file with its cursor.
     pub(crate) key: u64,
     pub(crate) metrics: TenantMetrics,
-    /// The last samples of each series, for delta temporality.
+    /// The last samples of each series, for delta temporality and for rounded histograms in OTLP.
     pub(crate) baselines: Arc<Baselines>,
     pub(super) rejections: Rejections,
     pub(super) bookmarks: Mutex<Bookmarks>,
@@ -137,7 +136,9 @@ impl Queue {
         if Arc::ptr_eq(&state.destination, &destination) && state.headers == headers {
             return;
         }
-        if state.destination.config.temporality != destination.config.temporality {
+        if state.destination.config.temporality != destination.config.temporality
+            || destination.config.protocol == ExportProtocol::RemoteWrite
+        {
             self.baselines.clear();
         }
         state.destination = destination;
@@ -419,19 +420,19 @@ impl Queue {
     }
 }
 
-/// Delta temporality.
+/// The baselines of OTLP.
 impl Queue {
     /// Returns a converter for one shard of a run.
-    pub(super) fn delta_converter(&self) -> DeltaConverter {
+    pub(super) fn converter(&self) -> SampleConverter {
         let tenant = self.tenant.upgrade();
         let takeovers = tenant.map(|tenant| Arc::clone(&tenant.takeovers));
-        DeltaConverter::new(Arc::clone(&self.baselines), takeovers.unwrap_or_default())
+        SampleConverter::new(Arc::clone(&self.baselines), takeovers.unwrap_or_default())
     }
 
     /// Continues with the baselines that a planned stop has saved.
     pub(super) fn restore_baselines(&self) {
-        if self.destination().0.config.temporality == Temporality::Delta {
-            let positions = self.progress().shard_positions();
+        if self.destination().0.config.protocol != ExportProtocol::RemoteWrite {
+            let positions = self.baseline_positions();
             let saved = baseline_file::take(&self.cursor, &positions);
             self.baselines.apply(saved);
         }
@@ -439,7 +440,7 @@ impl Queue {
 
     /// Saves the baselines for the next process.
     pub(super) fn save_baselines(&self) {
-        let positions = self.progress().shard_positions();
+        let positions = self.baseline_positions();
         if let Err(error) = baseline_file::write(&self.cursor, &positions, &self.baselines) {
             tracing::warn!(
                 tenant = %self.tenant_id(),
@@ -447,6 +448,16 @@ impl Queue {
                 "cannot save the baselines; the increases of one collection will not be sent"
             );
         }
+    }
+
+    /// Returns the positions for which saved baselines are valid. Cumulative temporality has one
+    /// more, so that baselines do not outlive a change of the temporality.
+    fn baseline_positions(&self) -> Vec<u64> {
+        let mut positions = self.progress().shard_positions();
+        if self.destination().0.config.temporality == Temporality::Cumulative {
+            positions.push(u64::MAX);
+        }
+        positions
     }
 
     /// Removes the baselines if samples were skipped. The destination may have stored these at an

@@ -52,6 +52,11 @@ impl ClassicHistogram {
         !self.sums.is_empty()
     }
 
+    /// Returns whether the count of a bucket with a bound is not a whole number.
+    pub(crate) fn has_fractions(&self) -> bool {
+        self.counts.iter().any(|count| count.fract() > 0.0)
+    }
+
     /// Returns the value at one of `times` times, at which `_count` is `count`.
     pub(crate) fn totals(&self, time: usize, times: usize, count: f64) -> Totals {
         let cumulative = self.counts.iter().skip(time).step_by(times);

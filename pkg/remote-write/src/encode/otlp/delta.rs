@@ -1,4 +1,5 @@
-//! Converts cumulative samples to delta temporality.
+//! Converts cumulative samples to delta temporality, and keeps rounded counts from falling in both
+//! temporalities.
 //!
 //! The *baseline* of a series is its last sample that was delivered or dropped. A request carries
 //! the baselines that follow from it, and they take effect when it is completed. So a request that
@@ -38,7 +39,7 @@ pub(crate) struct Baselines(Mutex<State>);
 
 /// Converts the samples of one shard during one run of its queue.
 #[derive(Debug)]
-pub(crate) struct DeltaConverter {
+pub(crate) struct SampleConverter {
     completed: Arc<Baselines>,
     takeovers: Arc<Takeovers>,
     /// The baselines of this run's earlier requests, which may not be completed yet.
@@ -47,7 +48,7 @@ pub(crate) struct DeltaConverter {
     current: Changes,
 }
 
-/// The result of [`DeltaConverter::convert`].
+/// The result of [`SampleConverter::convert`].
 #[derive(Debug, PartialEq)]
 pub(crate) enum Delta {
     Increase(Sample),
@@ -62,6 +63,13 @@ struct State {
     /// The time of the latest baseline, and what it was when idle ones were last removed.
     newest_ms: i64,
     pruned_ms: i64,
+}
+
+impl Sample {
+    /// Returns whether this is a later value in the same life of a series.
+    fn continues(&self, earlier: &Self) -> bool {
+        self.start_ms == earlier.start_ms && self.time_ms > earlier.time_ms
+    }
 }
 
 impl Baselines {
@@ -105,7 +113,7 @@ impl Baselines {
     }
 }
 
-impl DeltaConverter {
+impl SampleConverter {
     /// Makes a converter that continues from the completed requests of a queue.
     pub(crate) fn new(completed: Arc<Baselines>, takeovers: Arc<Takeovers>) -> Self {
         Self {
@@ -117,11 +125,19 @@ impl DeltaConverter {
     }
 
     /// Returns the increase of a series up to a cumulative sample, which becomes its baseline.
-    pub(crate) fn convert(&mut self, key: SeriesKey, sample: Sample) -> Delta {
+    pub(crate) fn convert(&mut self, key: SeriesKey, mut sample: Sample) -> Delta {
+        let last = self.baseline(key);
+        // A classic histogram with other bounds has no baseline, so only native ones are raised.
+        if let Some(last) = last.as_deref()
+            && sample.continues(last)
+            && (sample.totals.bounds, last.totals.bounds) == (0, 0)
+        {
+            sample.totals.raise_native(&last.totals);
+        }
         // A total of zero contains no increase, so it needs no baseline.
         let delta = match sample.totals.is_zero() {
             true => Delta::Unchanged,
-            false => match self.increase(key, &sample) {
+            false => match last.and_then(|last| self.increase(&last, &sample)) {
                 Some(increase) if increase.totals.is_zero() => Delta::Unchanged,
                 Some(increase) => Delta::Increase(increase),
                 None => Delta::NoBaseline,
@@ -129,6 +145,33 @@ impl DeltaConverter {
         };
         self.current.insert(key, Some(Arc::new(sample)));
         delta
+    }
+
+    /// Raises the buckets of a cumulative histogram that rounding has made lower than in its
+    /// baseline. `bounds` are those of a classic one. It gets a baseline with its first fractions.
+    pub(crate) fn keep_from_falling(
+        &mut self,
+        key: SeriesKey,
+        sample: &mut Sample,
+        bounds: Option<&[f64]>,
+        has_fractions: bool,
+    ) {
+        match (self.baseline(key), bounds) {
+            (None, _) if !has_fractions => return,
+            (Some(last), Some(bounds)) if sample.continues(&last) => {
+                sample.totals.raise_classic(&last.totals, bounds);
+            }
+            (Some(last), None) if sample.continues(&last) => {
+                sample.totals.raise_native(&last.totals);
+            }
+            _ => {}
+        }
+        let totals = match bounds {
+            Some(bounds) => sample.totals.by_bound(bounds),
+            None => sample.totals.clone(),
+        };
+        let baseline = Sample { totals, ..*sample };
+        self.current.insert(key, Some(Arc::new(baseline)));
     }
 
     /// Ends a series.
@@ -143,11 +186,14 @@ impl DeltaConverter {
         changes
     }
 
-    fn increase(&self, key: SeriesKey, sample: &Sample) -> Option<Sample> {
-        let last = match self.current.get(&key).or_else(|| self.earlier.get(&key)) {
-            Some(changed) => changed.clone()?,
-            None => Arc::clone(self.completed.0.lock().series.get(&key)?),
-        };
+    fn baseline(&self, key: SeriesKey) -> Option<Arc<Sample>> {
+        match self.current.get(&key).or_else(|| self.earlier.get(&key)) {
+            Some(changed) => changed.clone(),
+            None => self.completed.0.lock().series.get(&key).cloned(),
+        }
+    }
+
+    fn increase(&self, last: &Sample, sample: &Sample) -> Option<Sample> {
         // Across a takeover, another home may have sent a part of this increase already.
         if sample.time_ms <= last.time_ms || self.takeovers.has_any(last.time_ms, sample.time_ms) {
             return None;
@@ -172,7 +218,11 @@ impl DeltaConverter {
 
 #[cfg(test)]
 mod tests {
+    use model::{BucketSpan, HistogramSample, Point};
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::encode::otlp::classic_histogram::ClassicHistogram;
 
     fn sample(start_ms: i64, time_ms: i64, value: f64) -> Sample {
         Sample {
@@ -194,7 +244,7 @@ mod tests {
             ("an earlier start", sample(5, 30, 8.0), Delta::NoBaseline),
             ("an earlier time", sample(10, 19, 8.0), Delta::NoBaseline),
         ] {
-            let mut converter = DeltaConverter::new(Arc::default(), Arc::default());
+            let mut converter = SampleConverter::new(Arc::default(), Arc::default());
             let first = converter.convert(1, sample(10, 20, 5.0));
             assert_eq!(first, Delta::NoBaseline);
             assert_eq!(converter.convert(1, next), want, "{name}");
@@ -204,7 +254,7 @@ mod tests {
     #[test]
     fn baselines_of_ended_and_idle_series_are_removed() {
         let baselines = Arc::new(Baselines::default());
-        let mut converter = DeltaConverter::new(Arc::clone(&baselines), Arc::default());
+        let mut converter = SampleConverter::new(Arc::clone(&baselines), Arc::default());
         let mut collect = |keys: &[SeriesKey], ended: &[SeriesKey], time_ms| {
             for key in keys {
                 converter.convert(*key, sample(1, time_ms, 1.0));
@@ -218,5 +268,87 @@ mod tests {
         assert_eq!(collect(&[1, 2, 3], &[], 10), [1, 2, 3]);
         assert_eq!(collect(&[1], &[2], 20), [1, 3]);
         assert_eq!(collect(&[1], &[], 20 + MAX_IDLE_MS), [1]);
+    }
+
+    fn native(weights: &[f64], halvings: u8) -> Totals {
+        let length = weights.len() as u32;
+        Totals::of_native(&HistogramSample {
+            spans: &[BucketSpan { offset: 1, length }],
+            counts: weights,
+            ..HistogramSample::empty(1, 4 - halvings as i8, 0.0)
+        })
+    }
+
+    fn classic(weights: &[f64], halvings: u8) -> (Totals, Vec<f64>) {
+        let (mut histogram, mut value) = (ClassicHistogram::default(), 0.0_f64);
+        for (place, weight) in weights.iter().enumerate() {
+            value += weight;
+            let le = match place + 1 == weights.len() {
+                true => "+Inf".to_owned(),
+                false => format!("{}e-3", (place + 1) << halvings),
+            };
+            histogram.add_bucket(
+                &le,
+                &[Point {
+                    timestamp_ms: 1,
+                    value,
+                }],
+            );
+        }
+        (histogram.totals(0, 1, value), histogram.bounds)
+    }
+
+    proptest! {
+        /// forall weights, spans and merges of buckets: a bucket has the nearest whole number, or
+        /// the sum of its parts in the previous data point if that is more. Increases add up to it.
+        #[test]
+        fn rounding_lowers_no_bucket_and_loses_no_increase(
+            hundredths in 100_u32..1000,
+            steps in prop::collection::vec(
+                (prop::collection::vec(0_usize..16, 0..12), any::<bool>()),
+                1..12,
+            ),
+        ) {
+            let mut converter = SampleConverter::new(Arc::default(), Arc::default());
+            converter.convert(0, sample(1, 1, 0.0));
+            let (mut spans, mut want) = (vec![0_u32; 16], vec![0_u64; 16]);
+            let (mut halvings, mut increases) = (0_u8, 0_u64);
+            for (time_ms, (added, merges)) in (2_i64..).zip(steps) {
+                if merges && halvings < 4 {
+                    halvings += 1;
+                    spans = spans.chunks(2).map(|pair| pair[0] + pair[1]).collect();
+                    want = want.chunks(2).map(|pair| pair[0] + pair[1]).collect();
+                }
+                for place in added {
+                    spans[place >> halvings] += 1;
+                }
+                let mut weights = Vec::new();
+                for (count, spans) in want.iter_mut().zip(&spans) {
+                    *count = u64::from((spans * hundredths + 50) / 100).max(*count);
+                    weights.push(f64::from(spans * hundredths) / 100.0);
+                }
+                let buckets = (0_i32..).zip(want.iter().copied());
+                let buckets: Vec<_> = buckets.filter(|(_, count)| *count > 0).collect();
+                let at = |totals| Sample { start_ms: 1, time_ms, totals };
+
+                match converter.convert(0, at(native(&weights, halvings))) {
+                    Delta::Increase(increase) => increases += increase.totals.count(),
+                    other => prop_assert_eq!(other, Delta::Unchanged),
+                }
+                prop_assert_eq!(increases, want.iter().sum::<u64>());
+
+                let (totals, bounds) = classic(&weights, halvings);
+                for (key, totals, bounds) in [
+                    (1, native(&weights, halvings), None),
+                    (2, totals, Some(bounds.as_slice())),
+                ] {
+                    let mut sent = at(totals);
+                    let has_fractions = weights.iter().any(|weight| weight.fract() > 0.0);
+                    converter.keep_from_falling(key, &mut sent, bounds, has_fractions);
+                    prop_assert_eq!(&sent.totals.buckets, &buckets);
+                }
+                converter.close();
+            }
+        }
     }
 }

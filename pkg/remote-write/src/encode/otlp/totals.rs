@@ -2,6 +2,10 @@
 
 use model::HistogramSample;
 
+/// The most observations that a bucket can lack because of rounding: half a count for each of 128
+/// merged buckets. If it lacks more, its observations have moved or counting has restarted.
+const MAX_ROUNDING_ERROR: u64 = 64;
+
 /// The value of a counter, a gauge or a histogram.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Totals {
@@ -77,6 +81,37 @@ impl Totals {
         });
     }
 
+    /// Raises the buckets of a native histogram that rounding has made lower than in `sent`.
+    pub(crate) fn raise_native(&mut self, sent: &Self) {
+        if sent.scale >= self.scale {
+            let halvings = sent.scale.abs_diff(self.scale).min(31);
+            self.raise(sent, |index| index >> halvings);
+        }
+    }
+
+    /// Raises the buckets of a classic histogram with `bounds` that rounding has made lower than in
+    /// `sent`, which is a result of [`Self::by_bound`].
+    pub(crate) fn raise_classic(&mut self, sent: &Self, bounds: &[f64]) {
+        self.raise(sent, |bits| {
+            let upper = f32::from_bits(bits as u32);
+            bounds.partition_point(|bound| (*bound as f32) < upper) as i32
+        });
+    }
+
+    /// Returns a copy of a classic histogram in which the index of each bucket is its upper bound,
+    /// as the bits of an `f32`. So it can be compared with one that has other bounds.
+    pub(crate) fn by_bound(&self, bounds: &[f64]) -> Self {
+        let buckets = self.buckets.iter().map(|(index, count)| {
+            let upper = bounds.get(*index as usize).copied();
+            let upper = upper.unwrap_or(f64::INFINITY) as f32;
+            (upper.to_bits() as i32, *count)
+        });
+        Self {
+            buckets: buckets.collect(),
+            ..*self
+        }
+    }
+
     /// Returns the increase since `earlier`; `None` if this cannot be a later value of the same
     /// series, because something has decreased or the buckets do not fit.
     pub(crate) fn since(&self, earlier: &Self) -> Option<Self> {
@@ -108,6 +143,34 @@ impl Totals {
             buckets,
             ..*self
         })
+    }
+
+    /// Raises each bucket to the sum of the buckets of `sent` that `index_of` assigns to it, unless
+    /// rounding cannot explain what is lacking.
+    ///
+    /// Two buckets of 2.5 are sent as 3 and 3. Merged, they would be 5: a counter reset. So the
+    /// bucket stays at 6 until its weight has caught up. Rounding down would need no memory, but
+    /// would count a single span of the weight 1.9 as 1.
+    fn raise(&mut self, sent: &Self, index_of: impl Fn(i32) -> i32) {
+        if self.sum < sent.sum {
+            return;
+        }
+        let parts = sent.buckets.iter();
+        let mut parts = parts.map(|(at, part)| (index_of(*at), *part)).peekable();
+        let mut raised = self.buckets.clone();
+        for (index, count) in &mut raised {
+            let mut least = 0_u64;
+            while let Some((_, part)) = parts.next_if(|(at, _)| *at == *index) {
+                least = least.saturating_add(part);
+            }
+            if least.saturating_sub(*count) > MAX_ROUNDING_ERROR {
+                return;
+            }
+            *count = least.max(*count);
+        }
+        if parts.next().is_none() {
+            self.buckets = raised;
+        }
     }
 }
 
@@ -144,6 +207,27 @@ mod tests {
         // (0.25, 0.5], (1, 2] and (32, 64].
         let want = native(0, &[(-2, 1), (0, 3), (5, 7)]);
         assert_eq!(Totals::of_native(&sample), want);
+    }
+
+    #[test]
+    fn only_what_rounding_explains_is_raised() {
+        let sent = Totals {
+            sum: 1.0,
+            ..native(1, &[(0, 3), (1, 3), (2, 100)])
+        };
+        for (name, sum, later, want) in [
+            ("rounding", 1.0, [(0, 5), (1, 101)], [(0, 6), (1, 101)]),
+            ("a lower sum", 0.5, [(0, 5), (1, 100)], [(0, 5), (1, 100)]),
+            ("far less", 1.0, [(0, 5), (1, 1)], [(0, 5), (1, 1)]),
+            ("a gap", 1.0, [(0, 5), (2, 100)], [(0, 5), (2, 100)]),
+        ] {
+            let mut later = Totals {
+                sum,
+                ..native(0, &later)
+            };
+            later.raise_native(&sent);
+            assert_eq!(later.buckets, want, "{name}");
+        }
     }
 
     #[test]

@@ -9,11 +9,11 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
 use super::classic_histogram::ClassicHistogram;
 use super::data_point::{DataPoint, Shape};
-use super::delta::{Delta, DeltaConverter, Sample};
+use super::delta::{Delta, Sample, SampleConverter, SeriesKey};
 use super::framing;
 use super::request::{EncodedLabels, ExportRequest, MetricName};
 use super::totals::Totals;
-use crate::config::OtlpNames;
+use crate::config::{OtlpNames, Temporality};
 use crate::encode::relabel::{EditedLabels, Relabeller};
 use crate::encode::{Protocol, Remainder, Request, RowEncoder};
 
@@ -52,7 +52,8 @@ struct Output {
     max_samples: u64,
     names: Arc<OtlpNames>,
     request: ExportRequest,
-    delta: Option<DeltaConverter>,
+    temporality: Temporality,
+    converter: SampleConverter,
     counts: Counts,
 }
 
@@ -76,22 +77,24 @@ struct Stream<'a> {
     shape: Shape<'a>,
     /// The start of counting, in milliseconds since the Unix epoch; 0 if it is not known.
     started_ms: i64,
+    /// Whether it is a histogram whose counts may have to be rounded.
+    has_fractions: bool,
     exemplars: &'a [Exemplar],
 }
 
 impl OtlpWriter {
-    /// Makes a writer of requests with about `max_samples`. With a converter, they have delta
-    /// temporality.
+    /// Makes a writer of requests with about `max_samples`.
     pub(crate) fn new(
         protocol: Protocol,
         max_samples: u64,
         relabeller: Arc<Relabeller>,
         names: Arc<OtlpNames>,
-        delta: Option<DeltaConverter>,
+        temporality: Temporality,
+        converter: SampleConverter,
     ) -> Self {
-        let temporality = match delta {
-            Some(_) => AggregationTemporality::Delta,
-            None => AggregationTemporality::Cumulative,
+        let aggregation = match temporality {
+            Temporality::Delta => AggregationTemporality::Delta,
+            Temporality::Cumulative => AggregationTemporality::Cumulative,
         };
         Self {
             relabeller,
@@ -103,8 +106,9 @@ impl OtlpWriter {
                 protocol,
                 max_samples,
                 names,
-                request: ExportRequest::new(temporality),
-                delta,
+                request: ExportRequest::new(aggregation),
+                temporality,
+                converter,
                 counts: Counts::default(),
             },
         }
@@ -150,6 +154,7 @@ impl OtlpWriter {
             relabelled: self.relabelled.as_ref(),
             shape,
             started_ms,
+            has_fractions: false,
             exemplars: exemplar.as_slice(),
         };
         let values = points.iter().map(|point| {
@@ -199,6 +204,8 @@ impl OtlpWriter {
                 has_sum: classic.has_sum(),
             },
             started_ms: self.row.started_ms,
+            has_fractions: classic.has_fractions()
+                || points.iter().any(|count| count.value.fract() > 0.0),
             exemplars: &classic.exemplars,
         };
         let values = points.iter().enumerate().map(|(time, count)| {
@@ -239,11 +246,10 @@ impl RowEncoder for OtlpWriter {
             highest_timestamp_ms: counts.highest_timestamp_ms,
         };
         let counted = counts.in_request + counts.without_baseline;
-        let baselines = output.delta.as_mut().map(DeltaConverter::close);
         let remainder = Remainder {
             implied: counts.samples.saturating_sub(counted),
             without_baseline: counts.without_baseline,
-            baselines: baselines.unwrap_or_default(),
+            baselines: output.converter.close(),
         };
         Some((batch, remainder))
     }
@@ -304,6 +310,7 @@ impl SampleSink for OtlpWriter {
                 zero_threshold: last.zero_threshold,
             },
             started_ms: last.started_ms,
+            has_fractions: samples.iter().any(|sample| sample.is_float),
             exemplars,
         };
         let values = samples.iter().map(|sample| {
@@ -337,6 +344,7 @@ impl Output {
             unit: &row.unit,
         };
         let (counts, times) = (&mut self.counts, values.len());
+        let key = stream.baseline_key(self.temporality);
         for (place, (time_ms, totals)) in values.enumerate() {
             counts.highest_timestamp_ms = counts.highest_timestamp_ms.max(time_ms);
             let is_stale = totals.is_none();
@@ -347,21 +355,31 @@ impl Output {
                 time_ms,
                 totals: totals.unwrap_or_default(),
             };
-            if let Some(delta) = self.delta.as_mut().filter(|_| shape != Shape::Gauge) {
-                let seed = xxh3_64_with_seed(stream.name.as_bytes(), shape.data_field().into());
-                let key = xxh3_128_with_seed(&row.label_set, seed);
-                if is_stale {
-                    delta.end(key);
+            let converter = &mut self.converter;
+            match (key, self.temporality) {
+                (None, _) => {}
+                (Some(key), Temporality::Cumulative) if is_stale => converter.end(key),
+                (Some(key), Temporality::Cumulative) => {
+                    let bounds = match shape {
+                        Shape::Histogram { bounds, .. } => Some(bounds),
+                        _ => None,
+                    };
+                    converter.keep_from_falling(key, &mut sample, bounds, stream.has_fractions);
+                }
+                (Some(key), Temporality::Delta) if is_stale => {
+                    converter.end(key);
                     continue;
                 }
-                sample = match delta.convert(key, sample) {
-                    Delta::Increase(increase) => increase,
-                    Delta::Unchanged => continue,
-                    Delta::NoBaseline => {
-                        counts.without_baseline += shape.samples();
-                        continue;
-                    }
-                };
+                (Some(key), Temporality::Delta) => {
+                    sample = match converter.convert(key, sample) {
+                        Delta::Increase(increase) => increase,
+                        Delta::Unchanged => continue,
+                        Delta::NoBaseline => {
+                            counts.without_baseline += shape.samples();
+                            continue;
+                        }
+                    };
+                }
             }
             let is_last = place + 1 == times;
             let point = DataPoint {
@@ -373,6 +391,23 @@ impl Output {
             counts.in_request += shape.samples();
             counts.exemplars += point.exemplars.len() as u64;
             self.request.add(name, labels, point);
+        }
+    }
+}
+
+impl Stream<'_> {
+    /// Returns the key of its baseline; `None` if it needs none.
+    fn baseline_key(&self, temporality: Temporality) -> Option<SeriesKey> {
+        let key = || {
+            let seed = xxh3_64_with_seed(self.name.as_bytes(), self.shape.data_field().into());
+            xxh3_128_with_seed(&self.row.label_set, seed)
+        };
+        match (self.shape, temporality) {
+            (Shape::Gauge, _) | (Shape::Sum, Temporality::Cumulative) => None,
+            (_, Temporality::Delta) => Some(key()),
+            // A request can be completed after a change of the temporality. Its baselines must not
+            // be used for the other one.
+            (_, Temporality::Cumulative) => Some(!key()),
         }
     }
 }

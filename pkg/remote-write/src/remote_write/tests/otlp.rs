@@ -226,6 +226,7 @@ impl Collection {
             sum,
             spans: &[BucketSpan { offset: 1, length }],
             counts,
+            is_float: counts.iter().any(|count| count.fract() > 0.0),
             ..HistogramSample::empty(self.time_ms, schema, 0.0)
         };
         let samples = [HistogramSample::empty(2, schema, 0.0), sample];
@@ -290,6 +291,40 @@ async fn every_type_of_series_becomes_its_type_of_metric() {
     assert_eq!(destination.take(), want);
     assert_eq!(fixture.count("samples_sent_total"), 22);
     assert_eq!(fixture.count("exemplars_sent_total"), 1);
+}
+
+#[tokio::test]
+async fn merged_buckets_keep_their_rounded_counts_also_after_a_planned_stop() {
+    let (destination, settings) = OtlpDestination::start("cumulative").await;
+    let first = start(vec![settings.clone()], false);
+    let writer = first.writer("acme");
+    let row = Collection::at(&writer, 20).row(&[]);
+    let row = row.classic([2.5, 5.0, 5.0], 3.0);
+    row.native(STARTED_MS, 3, &[2.5, 2.5], 3.0).commit();
+    first.flush().await;
+    let second = delta::restart(first, &settings, true).await;
+    drop(writer);
+
+    let writer = second.writer("acme");
+    for (time_ms, count) in [(30, 5.0), (40, 10.0)] {
+        let mut row = Collection::at(&writer, time_ms).row(&[]);
+        row.metric(MetricType::Histogram, "seconds");
+        row.series("took_seconds_bucket", Some("1"), count, None);
+        row.series("took_seconds_bucket", Some("+Inf"), count, None);
+        row.series("took_seconds_sum", None, 3.0, None);
+        row.series("took_seconds_count", None, count, None);
+        row.native(STARTED_MS, 2, &[count], 3.0).commit();
+        second.flush().await;
+    }
+    let want = [
+        "took_seconds[s] histogram/total 5..20 6 Some(3.0) [0.5, 1.0] [3, 3, 0]",
+        "latency[] exponential/total 5..20 6 Some(3.0) scale 3 from 0 [3, 3]",
+        "took_seconds[s] histogram/total 5..30 6 Some(3.0) [1.0] [6, 0]",
+        "latency[] exponential/total 5..30 6 Some(3.0) scale 2 from 0 [6]",
+        "took_seconds[s] histogram/total 5..40 10 Some(3.0) [1.0] [10, 0]",
+        "latency[] exponential/total 5..40 10 Some(3.0) scale 2 from 0 [10]",
+    ];
+    assert_eq!(destination.take(), want);
 }
 
 #[tokio::test]

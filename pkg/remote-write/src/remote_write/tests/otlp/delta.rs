@@ -15,7 +15,11 @@ async fn fail(fixture: &Fixture) {
 }
 
 /// Ends a process, as a planned stop or as a crash, and starts the next one.
-async fn restart(fixture: Fixture, settings: &serde_json::Value, is_planned: bool) -> Fixture {
+pub(super) async fn restart(
+    fixture: Fixture,
+    settings: &serde_json::Value,
+    is_planned: bool,
+) -> Fixture {
     fixture.remote_write.stop_and_wait().await;
     if is_planned {
         fixture.remote_write.sync();
