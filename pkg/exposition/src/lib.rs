@@ -36,6 +36,9 @@ pub(crate) trait Exposition: SampleSink {
     /// Starts a metric.
     fn family(&mut self, family: &Family);
 
+    /// Returns the labels that are added to the series.
+    fn labels(&mut self) -> &mut ScrapeLabels;
+
     /// Ends the last metric.
     fn end(&mut self);
 

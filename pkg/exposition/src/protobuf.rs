@@ -35,12 +35,23 @@ impl Protobuf {
         }
     }
 
-    /// Writes the series so far as a message, and keeps the family open for more.
+    /// Writes the series so far, and keeps the family open for more.
     fn flush(&mut self) {
-        if !self.family.metric.is_empty() {
-            // Writing to a Vec cannot fail.
-            let _ = self.family.encode_length_delimited(&mut self.bytes);
-            self.family.metric.clear();
+        // After a change of the kind of histogram, a scrape can have both. Older versions of Prometheus take the
+        // kind of a message from its first series.
+        let is_native = |metric: &mut pb::Metric| {
+            metric
+                .histogram
+                .as_ref()
+                .is_some_and(|it| it.zero_threshold > 0.0)
+        };
+        let natives = self.family.metric.extract_if(.., is_native).collect();
+        for next in [natives, Vec::new()] {
+            if !self.family.metric.is_empty() {
+                // Writing to a Vec cannot fail.
+                let _ = self.family.encode_length_delimited(&mut self.bytes);
+            }
+            self.family.metric = next;
         }
     }
 
@@ -111,6 +122,10 @@ impl Exposition for Protobuf {
             r#type: kind.into(),
             metric: Vec::new(),
         };
+    }
+
+    fn labels(&mut self) -> &mut ScrapeLabels {
+        &mut self.scrape_labels
     }
 
     fn end(&mut self) {

@@ -61,25 +61,32 @@ pub fn write_response(
     write(registry, scrape, text, output)
 }
 
-fn write(
+fn write<E: Exposition>(
     registry: &Registry,
     scrape: Scrape,
-    mut exposition: impl Exposition,
+    mut exposition: E,
     output: &mut dyn Write,
 ) -> io::Result<()> {
     // This merges the lanes. The new series belong to the registry, not to the job.
-    let families = scheduler::wait(async { registry.families(scrape.now_ms) });
+    let families = scheduler::wait(async { registry.families_for(scrape) });
     for family in families.map_err(io::Error::other)? {
         exposition.family(&family);
         let mut written = Ok(());
         // The registry is unlocked while this closure runs.
-        registry.scrape(&family, scrape, &mut exposition, |exposition| {
-            written = scheduler::checkpoint().map_err(io::Error::other);
+        let mut send = |exposition: &mut E| {
+            if written.is_ok() {
+                written = scheduler::checkpoint().map_err(io::Error::other);
+            }
             if written.is_ok() && exposition.len() >= CHUNK_BYTES {
                 written = output.write_all(&exposition.take());
             }
             written.is_ok()
-        });
+        };
+        registry.scrape(&family, scrape, &mut exposition, &mut send);
+        // These series have their external labels already.
+        let external_labels = std::mem::take(&mut exposition.labels().external_labels);
+        registry.scrape_queued(&family, scrape, &mut exposition, &mut send);
+        exposition.labels().external_labels = external_labels;
         written?;
     }
     exposition.end();

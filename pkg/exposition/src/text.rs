@@ -22,8 +22,8 @@ pub(crate) struct Text {
     has_created_lines: bool,
     /// The suffix of the series after which the `_created` line of a label set follows.
     created: Option<&'static str>,
-    /// Whether the metric is a native histogram, of which text can only show the totals.
-    is_native: bool,
+    /// Whether the current label set has a series already, such as those of a classic histogram.
+    has_series: bool,
     /// The metric's name without `_total`, followed by its escaped form. `None` if it needs no
     /// escaping.
     escaped: Option<(String, String)>,
@@ -41,7 +41,7 @@ impl Text {
             started_ms: 0,
             has_created_lines: false,
             created: None,
-            is_native: false,
+            has_series: false,
             escaped: None,
             text: String::new(),
         }
@@ -119,7 +119,6 @@ impl Exposition for Text {
             | MetricKind::NativeHistogram { .. }
             | MetricKind::ClassicAndNative { .. } => ("histogram", "", Some("_count")),
         };
-        self.is_native = matches!(family.kind, MetricKind::NativeHistogram { .. });
         let is_open = self.format == Format::OpenMetrics;
         self.created = last.filter(|_| is_open && self.has_created_lines);
         let base = family.name.strip_suffix(suffix).unwrap_or(&family.name);
@@ -142,6 +141,10 @@ impl Exposition for Text {
         self.write(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
     }
 
+    fn labels(&mut self) -> &mut ScrapeLabels {
+        &mut self.scrape_labels
+    }
+
     fn end(&mut self) {
         if self.format == Format::OpenMetrics {
             self.text.push_str("# EOF\n");
@@ -160,6 +163,7 @@ impl Exposition for Text {
 impl SampleSink for Text {
     fn label_set(&mut self, labels: LabelSet<'_>) {
         self.labels.clear();
+        self.has_series = false;
         let labels = self.scrape_labels.merge(labels, &mut self.merged);
         push_labels(&mut self.labels, labels);
     }
@@ -172,6 +176,7 @@ impl SampleSink for Text {
         let Some(point) = points.last() else {
             return;
         };
+        self.has_series = true;
         self.sample(series.name, series.le, point.value);
         if let Some(exemplar) = exemplar.filter(|_| self.format == Format::OpenMetrics) {
             self.exemplar(exemplar);
@@ -189,7 +194,7 @@ impl SampleSink for Text {
     /// bucket, `+Inf`.
     fn histogram(&mut self, name: &str, samples: &[HistogramSample<'_>], exemplars: &[Exemplar]) {
         // If the metric also has a classic histogram, that has written these series already.
-        let Some(sample) = samples.last().filter(|_| self.is_native) else {
+        let Some(sample) = samples.last().filter(|_| !self.has_series) else {
             return;
         };
         // A native histogram can restart without its label set, and `_created` has to show that.

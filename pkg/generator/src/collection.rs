@@ -18,4 +18,4 @@ pub(crate) mod stream_schedule;
 pub(crate) use self::collector::{Collected, CollectionKind, Collector};
 pub(crate) use self::held_samples::HeldSamples;
 pub(crate) use self::outlet::{Outlet, Spool};
-pub(crate) use self::round::Round;
+pub(crate) use self::round::{Round, SafeState};

@@ -24,7 +24,6 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
 use homes::{Collection, Step};
 use model::{ClusterSeed, TenantId};
 use overrides::{Processor, TenantConfig};
@@ -38,7 +37,7 @@ pub use self::calls::{AnswerError, Call};
 use self::entry::Entry;
 pub use self::metrics::HomeMetrics;
 pub use self::voter::{Observation, Voter};
-use crate::collection::{CollectionKind, Outlet};
+use crate::collection::{CollectionKind, Outlet, SafeState};
 use crate::dependencies::Dependencies;
 use crate::tenants::Tenants;
 
@@ -88,6 +87,7 @@ struct HomeState {
     doubt_log: LogThrottle,
     loss_log: LogThrottle,
     unconfirmed_log: LogThrottle,
+    dropped_log: LogThrottle,
     rejection_log: LogThrottle,
     waiting_log: LogThrottle,
     pin_log: LogThrottle,
@@ -119,6 +119,7 @@ impl Homes {
             doubt_log: LogThrottle::new(LOG_INTERVAL),
             loss_log: LogThrottle::new(LOG_INTERVAL),
             unconfirmed_log: LogThrottle::new(LOG_INTERVAL),
+            dropped_log: LogThrottle::new(LOG_INTERVAL),
             rejection_log: LogThrottle::new(LOG_INTERVAL),
             waiting_log: LogThrottle::new(LOG_INTERVAL),
             pin_log: LogThrottle::new(SETTING_LOG_INTERVAL),
@@ -210,9 +211,14 @@ impl Homes {
         }
     }
 
-    /// Sends a snapshot of a tenant's series once a quorum has confirmed it. The channel closes if
+    /// Sends the state of a tenant once a quorum has confirmed it. The channel closes if
     /// this generator is not the home.
-    pub(crate) fn scrape(&self, tenant: &TenantId, sender: mpsc::SyncSender<Bytes>, now: Instant) {
+    pub(crate) fn scrape(
+        &self,
+        tenant: &TenantId,
+        sender: mpsc::SyncSender<SafeState>,
+        now: Instant,
+    ) {
         self.with_entry(tenant, |entry| {
             if entry.machine.is_home() && self.has_quorum() {
                 entry.series.scrapes.push(sender);
@@ -248,7 +254,7 @@ impl Homes {
 
     /// Drops the unconfirmed samples of a tenant that is being deleted, because they hold its instance.
     pub(crate) fn release_instance(&self, tenant: &TenantId) {
-        self.with_entry(tenant, |entry| entry.series.drop_unconfirmed());
+        self.with_entry(tenant, |entry| drop(entry.series.take_unwritten()));
     }
 
     /// Deletes the copy and the increments of a tenant that is being deleted.

@@ -33,7 +33,7 @@ mod state;
 mod tenants;
 
 pub use self::homes::{AnswerError, Call, HomeMetrics, Homes, Observation, Voter, shard_settings};
-pub use collection::scrape::{ScrapeTarget, Scraper};
+pub use collection::scrape::{ScrapeTarget, ScrapedSeries, Scraper};
 pub use dependencies::Dependencies;
 pub use dry_run::explain;
 pub use dry_run::processor_estimate::{

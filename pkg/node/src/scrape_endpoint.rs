@@ -149,10 +149,9 @@ async fn metrics(
         let known = scraper
             .as_ref()
             .map(|it| scrapers.begin_scrape(it, &tenant, now_ms));
-        let last_ms = known.map(|known| target.zeros_after_ms(&known));
         // `wait` does not count memory. The copy of a large tenant can exceed its share of the pool.
-        let read = scheduler::wait(async { target.series(takes_exemplars) });
-        let Ok(Some((registry, scraped_ms))) = read else {
+        let read = scheduler::wait(async { target.series(known.as_ref(), takes_exemplars) });
+        let Ok(Some(series)) = read else {
             if homes.is_none() {
                 return (StatusCode::SERVICE_UNAVAILABLE, UNSAVED).into_response();
             }
@@ -162,19 +161,14 @@ async fn metrics(
         if let Some(scraper) = &scraper {
             scrapers.record_scrape(scraper, &tenant, now_ms);
         }
-        let times = registry::Scrape {
-            now_ms: scraped_ms,
-            takes_exemplars,
-            last_ms,
-        };
         let response = streamed(&headers, "text/plain", move |output| {
             let options = ResponseOptions {
                 negotiated,
-                external_labels: target.external_labels(),
+                external_labels: series.external_labels,
                 trace_id_label: target.config().registry.trace_id_label_name.clone(),
                 has_created_lines: parameters.created,
             };
-            write_response(&registry, times, options, output)
+            write_response(&series.registry, series.scrape, options, output)
         });
         (content_type, response).into_response()
     };

@@ -3,18 +3,19 @@
 mod ending;
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use model::SampleSink;
 use parking_lot::Mutex;
-use telemetry::Expected as _;
 
 use self::ending::{Ending, Endings};
 use crate::exemplars::Consumer;
 use crate::sample_writer::{Reader, SampleWriter};
-use crate::schema::{Column, MetricKind, Schema, cells_at};
+use crate::schema::{Column, MetricKind, Part, Schema, cells_at};
 use crate::slots::{Slot, SlotHead, SlotMut, SlotState};
 use crate::table::{END_SOON_MS, Table};
 use crate::tables::Tables;
+use crate::unscraped::{Entry, Queues};
 use crate::walk::Walk;
 
 /// The number from which an `f64` has no fraction bit for 1.
@@ -64,6 +65,8 @@ struct Run<'a, S> {
     /// The label sets that end because the tenant is above its limit, by table and slot.
     evicted: HashSet<(usize, u32)>,
     endings: Endings,
+    /// The queues for scrapers, if the tenant has any.
+    queues: Option<Queues<'a>>,
     stats: CollectStats,
     sink: &'a mut S,
 }
@@ -74,6 +77,7 @@ impl<'a> Collection<'a> {
         self,
         tables: &Mutex<Tables>,
         is_last: bool,
+        queues: Option<Queues<'a>>,
         sink: &'a mut impl SampleSink,
     ) -> CollectStats {
         let (live, retired): (Vec<_>, Vec<_>) = {
@@ -89,6 +93,7 @@ impl<'a> Collection<'a> {
             is_last,
             evicted: HashSet::new(),
             endings: Endings::default(),
+            queues,
             stats: CollectStats::default(),
             sink,
         };
@@ -128,13 +133,33 @@ impl<'a> Collection<'a> {
 impl<S: SampleSink> Run<'_, S> {
     fn collect_table(&mut self, tables: &Mutex<Tables>, index: usize) {
         self.endings.removed_buckets = tables.lock().removed_buckets(index);
+        let added = tables.lock().take_added_parts(index);
         let mut walk = Walk::new(tables, index);
         while let Some((tables, numbers)) = walk.next_step() {
             tables.move_counts(index, numbers.clone(), self.times.now_ms);
             for number in numbers {
+                if !added.is_empty() {
+                    self.queue_added_parts(tables, index, number, &added);
+                }
                 self.collect_slot(tables, index, number);
             }
         }
+    }
+
+    /// Queues the zeros of metrics that are younger than their label set, which scrapers may know already.
+    fn queue_added_parts(
+        &self,
+        tables: &Tables,
+        index: usize,
+        number: u32,
+        added: &[(u8, Part)],
+    ) -> Option<()> {
+        let table = tables.get(index)?;
+        let slot = table.slots.active(number..number + 1).next()?;
+        self.queues?.add(Entry::Zero, table, slot, |column, part| {
+            added.contains(&(column.bit, part)) && !slot.head.omits(column)
+        });
+        Some(())
     }
 
     /// Decides whether the series of a slot continue, wait or end, and writes them. `None` is a broken invariant.
@@ -160,6 +185,9 @@ impl<S: SampleSink> Run<'_, S> {
             self.stats.postponed += u64::from(waits);
             return Some(());
         }
+        if let Some(queues) = self.queues.filter(|_| slot.head.state == SlotState::Active) {
+            queues.add_zeros_after_earlier_lives(table, slot);
+        }
         // Makes room for other services, so that a flood does not cost them their detail.
         let ends_early = !is_overflow
             && slot.head.collected != 0
@@ -179,6 +207,9 @@ impl<S: SampleSink> Run<'_, S> {
                 last_values: (!is_idle).then(|| times.reader(times.now_ms - 1)),
                 now_ms: times.now_ms,
                 only_histograms: false,
+                queues: self
+                    .queues
+                    .filter(|it| !(is_idle && it.have_shown(slot.head))),
             };
             self.endings.write(ending, table, number, self.sink)?;
             table.end(number, limiter);
@@ -186,10 +217,18 @@ impl<S: SampleSink> Run<'_, S> {
         } else if slot.head.state == SlotState::Active {
             // An admitted slot has its first counts in a lane, so it has no value to write yet.
             self.write_samples(table.slots.get_mut(number)?, &table.schema);
+            if table.schema.has_gauges_or_natives {
+                self.restart_natives(table, number)?;
+            }
             if is_overflow {
                 self.end_omitted_histograms(table, number)?;
                 // After the samples, so that they start later than all that has made room for them.
-                table.offer_histograms(number, limiter);
+                if table.offer_histograms(number, limiter)
+                    && let Some(queues) = self.queues
+                {
+                    let slot = table.slots.get(number)?;
+                    queues.add(Entry::Zero, table, slot, |column, _| column.is_histogram());
+                }
             }
         }
         Some(())
@@ -198,7 +237,7 @@ impl<S: SampleSink> Run<'_, S> {
     /// Writes a sample for each series of a slot.
     fn write_samples(&mut self, mut slot: SlotMut<'_>, schema: &Schema) {
         if slot.head.updated_ms == END_SOON_MS {
-            // Scrapers get one more interval for the last values. The next collection finds the slot idle.
+            // Pushes in progress may still add to it. Without them, the next collection finds the slot idle.
             slot.head.updated_ms += 1;
         }
         let (head, now_ms) = (*slot.head, self.times.now_ms);
@@ -216,17 +255,36 @@ impl<S: SampleSink> Run<'_, S> {
         let consumers = Consumer::bits(self.times.consumers);
         slot.exemplars
             .release_received(&mut slot.head.exemplars, consumers);
-        // A native histogram restarts only here, where it has no counts that destinations lack.
-        for native in schema.natives().filter(|_| !head.omits_histograms) {
-            if slot
-                .natives
-                .restart_if_due(slot.number, native, head.started_ms, now_ms)
-                && let Some(cells) = slot.row.get_mut(native.cells.clone()).expected()
-            {
-                cells.fill(0.0);
-                self.stats.postponed += 1;
+    }
+
+    /// Restarts the native histograms that are due. That is only done here, where destinations have all their counts.
+    fn restart_natives(&mut self, table: &mut Table, number: u32) -> Option<()> {
+        let (schema, now_ms) = (Arc::clone(&table.schema), self.times.now_ms);
+        for (column, native) in schema
+            .columns()
+            .iter()
+            .filter_map(|it| Some((it, it.native.as_ref()?)))
+        {
+            let slot = table.slots.get(number)?;
+            let (histogram, started_ms) = (slot.native(native).0, slot.head.started_ms);
+            if slot.head.omits_histograms || !histogram.is_restart_due(native, started_ms, now_ms) {
+                continue;
             }
+            let queue = |kind, table: &Table| {
+                let is_this =
+                    |other: &Column, part| other.bit == column.bit && part == Part::Native;
+                if let Some((queues, slot)) = self.queues.zip(table.slots.get(number)) {
+                    queues.add(kind, table, slot, is_this);
+                }
+            };
+            queue(Entry::LastValue, table);
+            let mut slot = table.slots.get_mut(number)?;
+            slot.clear_part(column, Part::Native);
+            slot.natives.note_restart(number, native.place, now_ms + 1);
+            queue(Entry::Zero, table);
+            self.stats.postponed += 1;
         }
+        Some(())
     }
 
     /// Ends the histograms that an overflow slot has lost.
@@ -242,6 +300,7 @@ impl<S: SampleSink> Run<'_, S> {
                 last_values: Some(self.times.reader(self.times.now_ms - 1)),
                 now_ms: self.times.now_ms,
                 only_histograms: true,
+                queues: self.queues,
             };
             self.endings.write(ending, table, number, self.sink)?;
             table.slots.get_mut(number)?.clear_histograms(&table.schema);

@@ -6,7 +6,7 @@ use telemetry::Expected;
 use crate::bucket_changes::{bucket_of, rebucket};
 use crate::exemplars::{Entry, SAMPLED};
 use crate::limits::Limiter;
-use crate::schema::{Column, NativeColumn, Schema, cells_at};
+use crate::schema::{Column, NativeColumn, Part, Schema, cells_at};
 use crate::slots::{Slot, SlotMut};
 use crate::table::Table;
 
@@ -16,6 +16,8 @@ pub(crate) struct CommonMetrics<'a> {
     pub(crate) columns: Vec<(&'a Column, &'a Column)>,
     /// The row that was added last, in the layout of the target.
     pub(crate) row: Vec<f64>,
+    /// The parts of the source's metrics that are not added, by their bits.
+    pub(crate) excluded: Vec<(u8, Part)>,
 }
 
 impl<'a> CommonMetrics<'a> {
@@ -32,12 +34,15 @@ impl<'a> CommonMetrics<'a> {
         Self {
             columns: columns.collect(),
             row: vec![0.0; to.width()],
+            excluded: Vec::new(),
         }
     }
 
     /// Returns the native histograms that both tables have.
     pub(crate) fn natives(&self) -> impl Iterator<Item = (&'a NativeColumn, &'a NativeColumn)> {
         let columns = self.columns.iter();
+        let columns =
+            columns.filter(|(from, _)| !self.excluded.contains(&(from.bit, Part::Native)));
         columns.filter_map(|(from, to)| from.native.as_ref().zip(to.native.as_ref()))
     }
 
@@ -55,10 +60,12 @@ impl<'a> CommonMetrics<'a> {
             let old = cells_at(row, &from.plain_cells());
             let new = self.row.get_mut(to.plain_cells()).expected()?;
             match (from.metric.kind.bounds(), to.metric.kind.bounds()) {
+                _ if self.excluded.contains(&(from.bit, Part::Plain)) => {}
                 (Some(from), Some(to)) if from != to => rebucket((from, old), (to, new)),
                 _ => copy(old, new),
             }
-            if let (Some(from), Some(to)) = (&from.native, &to.native) {
+            let has_native = !self.excluded.contains(&(from.bit, Part::Native));
+            if let (Some(from), Some(to), true) = (&from.native, &to.native, has_native) {
                 let new = self.row.get_mut(to.cells.clone()).expected()?;
                 copy(cells_at(row, &from.cells), new);
             }

@@ -34,8 +34,7 @@ pub struct Difference {
     /// A snapshot for [`Registry::add_increments`](crate::Registry::add_increments), with the later
     /// header. `None` if it would be empty.
     pub increments: Option<Vec<u8>>,
-    /// Whether counts may be missing: those of overflow series after a change of settings, or those
-    /// of a histogram before its restart.
+    /// Whether the counts of a histogram before its restart may be missing.
     pub may_lack_counts: bool,
 }
 
@@ -88,14 +87,10 @@ fn subtract_table(table: &mut Table, old: &Table) -> bool {
     if common.columns.is_empty() {
         return false;
     }
-    let is_replaced = !old.schema.has_series_of(schema);
-    let (mut may_have_overflowed, mut may_lack_counts) = (false, false);
+    let mut may_lack_counts = false;
     for before in old.slots.active(0..old.slots.len()) {
         let labels = before.labels();
         let after = slots.find(hash_labels(labels.as_bytes()), labels);
-        let may_have_ended =
-            after.is_none_or(|slot| slot.head.started_ms != before.head.started_ms);
-        may_have_overflowed |= may_have_ended && (is_replaced || before.head.collected == 0);
         let number = after
             .filter(|slot| continues(slot.head, before.head))
             .map(|slot| slot.number);
@@ -111,16 +106,6 @@ fn subtract_table(table: &mut Table, old: &Table) -> bool {
         if !has_changed(&slot, before, schema, &common) {
             leave_out(slot);
         }
-    }
-    // A replacement moves uncollected label sets that no longer fit to overflow series, with all
-    // their earlier counts. A snapshot does not show to which ones.
-    if may_have_overflowed {
-        slots.for_each(0..slots.len(), |slot| {
-            if slot.head.is_overflow {
-                may_lack_counts = true;
-                leave_out(slot);
-            }
-        });
     }
     may_lack_counts
 }

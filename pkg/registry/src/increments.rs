@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::bucket_changes::are_nested;
 use crate::common_metrics::CommonMetrics;
 use crate::exemplars::SAMPLED;
-use crate::schema::{Column, MetricKind, Schema};
+use crate::schema::{Column, MetricKind, Part, Schema};
 use crate::slots::{Slot, SlotState};
 use crate::snapshot::{self, SnapshotHeader, SnapshotStats};
 use crate::table::{Resolved, Table};
@@ -22,8 +22,8 @@ use crate::walk::STEP_SLOTS;
 /// The outcome of adding increments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AddedIncrements {
-    /// The number of series whose counts were rejected, because this registry does not have their metric, or
-    /// because both have bounds for it that the other one lacks.
+    /// The number of series whose counts were rejected, because this registry has not had their metric recently,
+    /// or because both have bounds for it that the other one lacks.
     pub rejected_series: u64,
     /// An estimate of the spans that went to overflow series.
     pub overflowed_spans: u64,
@@ -94,32 +94,53 @@ pub(crate) fn add(
         now_ms,
         added: AddedIncrements::default(),
     };
-    for table in source.list.iter().filter(|table| table.successor.is_none()) {
+    for table in source.list.iter().filter(|table| !table.slots.is_empty()) {
         adder.add_table(table, home.lock());
     }
     adder.added
 }
 
 impl Adder {
+    /// Adds each metric of a table to the live table that has it. After a change of settings, that can be several.
+    /// The others go to the table that the change has retired, like a late push, and end at the next collection.
     fn add_table(&mut self, source: &Table, mut home: MutexGuard<'_, Tables>) {
-        let target = home
-            .live()
-            .find(|(_, table)| table.schema.shares_a_name(&source.schema));
-        // While this reference to the schema exists, the table is not removed, even if it is replaced.
-        let target = target.map(|(index, table)| (index, Arc::clone(&table.schema)));
-        // Without a target, the schema is empty and all series are rejected.
-        let (index, schema) = target.unwrap_or_default();
-        let mut common = CommonMetrics::new(&source.schema, &schema, can_add);
-        let series: u64 = common.columns.iter().map(added_series).sum();
-        for (slot, count) in source.slots.active(0..source.slots.len()).zip(0..) {
-            if count % STEP_SLOTS == 0 {
-                // Pushes to the home need this lock for new label sets and for merges.
-                MutexGuard::bump(&mut home);
+        let shares_a_name =
+            |(_, table): &(usize, &Table)| table.schema.shares_a_name(&source.schema);
+        let retired = home.list.iter().enumerate().rfind(|(_, table)| {
+            table.takes_late_increments() && table.schema.has_series_of(&source.schema)
+        });
+        // While these references to the schemas exist, the tables are not removed, even if they are replaced.
+        let targets: Vec<_> = (home.live().filter(shares_a_name).chain(retired))
+            .map(|(index, table)| (index, Arc::clone(&table.schema)))
+            .collect();
+        let mut added_parts = Vec::new();
+        for (index, schema) in &targets {
+            let mut common = CommonMetrics::new(&source.schema, schema, can_add);
+            common.excluded.clone_from(&added_parts);
+            for (from, to) in &common.columns {
+                let parts = from
+                    .parts()
+                    .filter(|part| from.part_continues_as(*part, to));
+                let parts = parts.map(|part| (from.bit, part));
+                added_parts.extend(parts.filter(|part| !common.excluded.contains(part)));
             }
-            self.added.rejected_series += source.schema.series().saturating_sub(series);
-            if !common.columns.is_empty() {
-                self.add_slot(slot, &source.schema, &mut home, index, &mut common);
+            let parts = added_parts.get(common.excluded.len()..).unwrap_or_default();
+            for (slot, count) in source.slots.active(0..source.slots.len()).zip(0..) {
+                if count % STEP_SLOTS == 0 {
+                    // Pushes to the home need this lock for new label sets and for merges.
+                    MutexGuard::bump(&mut home);
+                }
+                // A metric that has moved to another table of the helper has no counts here. A label set without
+                // any counts, such as a gauge of 0, still has to exist.
+                let is_new = slot.is_empty() && source.successor.is_none() && !parts.is_empty();
+                if is_new || series_with_counts(slot, &source.schema, |it| parts.contains(it)) > 0 {
+                    self.add_slot(slot, &source.schema, &mut home, *index, &mut common);
+                }
             }
+        }
+        for slot in source.slots.active(0..source.slots.len()) {
+            let is_rejected = |part: &_| !added_parts.contains(part);
+            self.added.rejected_series += series_with_counts(slot, &source.schema, is_rejected);
         }
     }
 
@@ -158,10 +179,24 @@ fn can_add(from: &Column, to: &Column) -> bool {
     from.continues_as(to) && bounds.is_none_or(|(from, to)| are_nested(from, to))
 }
 
-/// Returns how many series of a metric in increments the home has. It may lack the classic or the native histogram.
-fn added_series((from, to): &(&Column, &Column)) -> u64 {
-    let plain = from.series - u64::from(from.native.is_some());
-    plain * u64::from(from.plain_continues_as(to)) + u64::from(from.native_continues_as(to))
+/// Returns the number of series in some parts of a slot's metrics, of those parts that have counted anything.
+fn series_with_counts(
+    slot: Slot<'_>,
+    schema: &Schema,
+    includes: impl Fn(&(u8, Part)) -> bool,
+) -> u64 {
+    let mut series = 0;
+    for column in schema.columns() {
+        for part in column.parts() {
+            if includes(&(column.bit, part)) && slot.has_counts(column, part) {
+                series += match part {
+                    Part::Plain => column.series - u64::from(column.native.is_some()),
+                    Part::Native => 1,
+                };
+            }
+        }
+    }
+    series
 }
 
 /// Estimates the number of spans in the last row by its first counter without a unit.

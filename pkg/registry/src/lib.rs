@@ -17,6 +17,7 @@
 //! | `Slots` | stores the labels, cumulative values and exemplars of one table |
 //! | `Limiter` | counts series and label values against the [`Limits`], over all tables |
 //! | `Reserve` | the part of the limits for overflow slots, with priority for failures |
+//! | `Unscraped` | the last values and zeros that wait for scrapers |
 //! | `Walk` | reads a table a few slots at a time, so that pushes do not wait for the lock |
 //!
 //! A series ends in one place, `collect/ending.rs`.
@@ -48,6 +49,7 @@ mod snapshot;
 mod survey;
 mod table;
 mod tables;
+mod unscraped;
 mod update;
 mod walk;
 
@@ -71,4 +73,5 @@ pub use survey::{
 };
 pub use table::LabelChange;
 pub use tables::TableId;
+pub use unscraped::Scraped;
 pub use update::{Applied, InvalidLabels, MAX_METRICS, Update};

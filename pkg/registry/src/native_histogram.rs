@@ -81,6 +81,19 @@ impl Histogram {
     pub(crate) fn schema(&self, settings: NativeBuckets) -> i8 {
         settings.schema() - self.halvings as i8
     }
+
+    /// Returns whether its buckets are widened, and it has counted for long enough to get its resolution back.
+    /// `started_ms` is the start of its slot.
+    pub(crate) fn is_restart_due(
+        &self,
+        native: &NativeColumn,
+        started_ms: i64,
+        now_ms: i64,
+    ) -> bool {
+        let min_reset_ms = native.buckets.min_reset_ms;
+        let age_ms = now_ms - self.restarted_ms.max(started_ms);
+        self.halvings > 0 && min_reset_ms > 0 && age_ms >= min_reset_ms
+    }
 }
 
 impl NativeHistograms {
@@ -160,29 +173,15 @@ impl NativeHistograms {
         grew
     }
 
-    /// Empties a histogram with widened buckets if it has counted for long enough, so that it gets its resolution
-    /// back. Returns whether it did. Destinations must have its counts, in a sample at `now_ms`.
-    pub(crate) fn restart_if_due(
-        &mut self,
-        slot: u32,
-        native: &NativeColumn,
-        started_ms: i64,
-        now_ms: i64,
-    ) -> bool {
-        let (histogram, min_reset_ms) = (self.get(slot, native.place), native.buckets.min_reset_ms);
-        let age_ms = now_ms - histogram.restarted_ms.max(started_ms);
-        let is_due = histogram.halvings > 0 && min_reset_ms > 0 && age_ms >= min_reset_ms;
-        if is_due {
-            self.clear_one(slot, native.place);
-            let restarted = Histogram {
-                restarted_ms: now_ms + 1,
-                is_collected: true,
-                is_restart: true,
-                ..Histogram::EMPTY
-            };
-            self.set(slot, native.place, restarted);
-        }
-        is_due
+    /// Records that an emptied histogram, which destinations know, counts again from a time on.
+    pub(crate) fn note_restart(&mut self, slot: u32, place: u8, restarted_ms: i64) {
+        let restarted = Histogram {
+            restarted_ms,
+            is_collected: true,
+            is_restart: true,
+            ..Histogram::EMPTY
+        };
+        self.set(slot, place, restarted);
     }
 
     /// Doubles the width of the buckets `times` times.

@@ -1,5 +1,7 @@
 //! The operations on the registry of one tenant.
 
+mod scrapes;
+
 use std::io::{self, BufRead, Write};
 use std::sync::Arc;
 
@@ -13,11 +15,11 @@ use crate::increments::{self, AddedIncrements};
 use crate::lanes::Lanes;
 use crate::limits::{Counts, LabelStats, Limits, RegistryStats};
 use crate::schema::{Metric, Schema};
-use crate::scrape::{Family, Scrape};
 use crate::snapshot::{FrozenSeries, Snapshot, SnapshotHeader, SnapshotStats};
 use crate::survey::Survey;
 use crate::table::{LabelChange, Table};
 use crate::tables::{TableId, Tables};
+use crate::unscraped::Unscraped;
 use crate::update::{Applied, InvalidLabels, Update};
 use crate::walk::Walk;
 
@@ -27,6 +29,8 @@ pub struct Registry {
     lanes: Lanes,
     /// A lane is always locked before the tables.
     tables: Mutex<Tables>,
+    /// Locked after the tables.
+    unscraped: Unscraped,
     /// Whether it counts for another registry, which owns the series.
     holds_increments: bool,
 }
@@ -49,6 +53,7 @@ impl Registry {
             lanes: Lanes::new(max_lanes),
             holds_increments: tables.holds_increments,
             tables: Mutex::new(tables),
+            unscraped: Unscraped::default(),
         }
     }
 
@@ -180,7 +185,7 @@ impl Registry {
         // A series that has just ended in a retired table must not get counts in its successor before the walk
         // has passed that, too.
         let frozen = has_ending_tables.then(|| self.lanes.freeze(tables, collection.now_ms));
-        let stats = collection.run(tables, is_last, sink);
+        let stats = collection.run(tables, is_last, self.unscraped.queues(), sink);
         drop(frozen);
         if stats.postponed > 0 {
             // The next collection changes the state even without a push, so that has to be saved again.
@@ -190,58 +195,13 @@ impl Registry {
         stats
     }
 
-    /// Returns the time at which the newest label set started, in milliseconds since the Unix epoch.
-    pub fn newest_start_ms(&self) -> i64 {
-        let (count, mut newest_ms) = (self.tables.lock().list.len(), 0);
-        for index in 0..count {
-            let mut walk = Walk::new(&self.tables, index).in_steps_of(4_096);
-            while let Some((table, numbers)) = walk.next_slots() {
-                let starts = table.slots.range(numbers).map(|slot| slot.head.started_ms);
-                newest_ms = starts.fold(newest_ms, i64::max);
-            }
-        }
-        newest_ms
-    }
-
-    /// Merges the lanes and returns the metrics for a scrape.
-    pub fn families(&self, now_ms: i64) -> Vec<Family> {
-        Family::all_of(&self.merged(now_ms).lock())
-    }
-
-    /// Writes the series of one metric to `sink`, as the scraper needs them. After every few slots,
-    /// `should_continue` decides whether to continue.
-    pub fn scrape<S: SampleSink>(
-        &self,
-        family: &Family,
-        scrape: Scrape,
-        sink: &mut S,
-        should_continue: impl FnMut(&mut S) -> bool,
-    ) {
-        scrape.run(&self.tables, family, sink, should_continue);
-    }
-
-    /// Does the same as [`scrape`](Self::scrape) for a reader that only needs the current values.
-    pub fn walk<S: SampleSink>(
-        &self,
-        family: &Family,
-        now_ms: i64,
-        takes_exemplars: bool,
-        sink: &mut S,
-        should_continue: impl FnMut(&mut S) -> bool,
-    ) {
-        let scrape = Scrape {
-            now_ms,
-            takes_exemplars,
-            last_ms: None,
-        };
-        self.scrape(family, scrape, sink, should_continue);
-    }
-
-    /// Notes that a scraper gets the current exemplars from a snapshot, so that collections release them.
-    pub fn mark_exemplars_as_scraped(&self, now_ms: i64) {
-        for table in &mut self.merged(now_ms).lock().list {
-            table.slots.exemplars.show_all();
-        }
+    /// Returns whether a collection has to come before the series are saved or scraped, because settings have changed.
+    pub fn has_pending_changes(&self) -> bool {
+        self.tables
+            .lock()
+            .list
+            .iter()
+            .any(Table::has_pending_changes)
     }
 
     // Restarts and clusters
@@ -351,11 +311,11 @@ impl Registry {
         label_sets
     }
 
-    /// Returns whether there are no series, including ended ones without a staleness marker yet.
+    /// Returns whether there are no series, including ended ones that a destination or scraper lacks.
     /// Updates that lanes have not merged yet are not considered.
     pub fn is_empty(&self) -> bool {
         let tables = self.tables.lock();
-        tables.list.iter().all(|table| table.slots.is_empty())
+        tables.list.iter().all(|table| table.slots.is_empty()) && self.unscraped.is_empty()
     }
 
     /// Returns whether collections have nothing to do until the next update: there are no series,
@@ -503,7 +463,7 @@ mod tests {
         drop(first);
         collect(&registry, 13);
         assert_eq!(widths(), [1_002, 1_001, 1_000, 999]);
-        for now_ms in 14..20 {
+        for now_ms in 14..24 {
             assert!(collect(&registry, now_ms) > 0);
         }
         assert_eq!(widths(), [0, 0, 0, 999]);

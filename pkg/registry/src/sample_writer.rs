@@ -44,6 +44,16 @@ impl<'a, S: SampleSink> SampleWriter<'a, S> {
         sink: &'a mut S,
     ) -> Self {
         sink.label_set(slot.labels());
+        Self::new(slot, schema, reader, sink)
+    }
+
+    /// Continues a label set that the sink has already.
+    pub(crate) fn new(
+        slot: &'a mut SlotMut<'_>,
+        schema: &Schema,
+        reader: Reader,
+        sink: &'a mut S,
+    ) -> Self {
         sink.started(slot.head.started_ms);
         Self {
             row: slot.row,

@@ -330,6 +330,11 @@ impl<'a> Slot<'a> {
         self.slots.exemplars.list(self.head.exemplars)
     }
 
+    /// Returns whether none of its metrics has counted anything.
+    pub(crate) fn is_empty(self) -> bool {
+        self.row().iter().all(|cell| *cell == 0.0)
+    }
+
     /// Returns whether a part of a metric has counted anything.
     pub(crate) fn has_counts(self, column: &Column, part: Part) -> bool {
         let cells = cells_at(self.row(), &column.cells_of(part));

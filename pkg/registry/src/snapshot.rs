@@ -14,14 +14,11 @@ use std::ops::Range;
 use encoding::{Fields, put_bytes, put_signed, put_varint};
 use model::TenantId;
 use parking_lot::{Mutex, RwLockWriteGuard};
-use telemetry::Expected as _;
 
 use self::schema_encoding::{put_schema, read_schema};
 use self::slot_encoding::{Times, put_slot, read_slot};
 use crate::binary_format::{BlockReader, BlockWriter, RestoreError};
-use crate::schema::Schema;
 use crate::slots::Slot;
-use crate::table::Table;
 use crate::tables::Tables;
 use crate::walk::Walk;
 
@@ -61,7 +58,6 @@ pub struct SnapshotStats {
 pub struct Snapshot<R> {
     reader: BlockReader<R>,
     header: SnapshotHeader,
-    last_values: Vec<u8>,
 }
 
 /// The series of a registry, with the counts that they had at [`Registry::freeze`](crate::Registry::freeze).
@@ -79,29 +75,6 @@ impl FrozenSeries<'_> {
     /// I/O errors of `out`. Then the output is not a valid snapshot.
     pub fn save(self, header: &SnapshotHeader, out: impl Write) -> io::Result<SnapshotStats> {
         write(self.tables, header, out, |_, _, _| {})
-    }
-
-    /// Returns a snapshot of what replaced tables have not passed on: the last values of series that end at the next
-    /// collection. Empty if there are none. It is separate, because earlier versions would continue these tables.
-    pub fn last_values(&self, header: &SnapshotHeader) -> Vec<u8> {
-        let is_replaced = |table: &Table| table.successor.is_some() && table.is_ending();
-        if !self.tables.lock().list.iter().any(is_replaced) {
-            return Vec::new();
-        }
-        let is_left = |table: &Table, slot: Slot<'_>| {
-            table.successor.is_some() && slot.row().iter().any(|cell| *cell != 0.0)
-        };
-        let mut bytes = Vec::new();
-        // Writing to memory cannot fail.
-        let stats = write_slots(self.tables, header, &mut bytes, is_left, |_, _, _| {});
-        match stats
-            .ok()
-            .expected()
-            .is_some_and(|stats| stats.entities > 0)
-        {
-            true => bytes,
-            false => Vec::new(),
-        }
     }
 }
 
@@ -124,25 +97,12 @@ impl<R: BufRead> Snapshot<R> {
             last_sample_ms: fields.signed()?,
             labelling: fields.varint()?,
         };
-        Ok(Self {
-            reader,
-            header,
-            last_values: Vec::new(),
-        })
+        Ok(Self { reader, header })
     }
 
     /// Returns the header.
     pub fn header(&self) -> &SnapshotHeader {
         &self.header
-    }
-
-    /// Restores the [last values](FrozenSeries::last_values) of the same time, too.
-    #[must_use]
-    pub fn with_last_values(self, snapshot: &[u8]) -> Self {
-        Self {
-            last_values: snapshot.to_vec(),
-            ..self
-        }
     }
 
     /// Adds the tables of the snapshot as retired tables. `pause_ms` is the time that does not count as idle.
@@ -155,15 +115,6 @@ impl<R: BufRead> Snapshot<R> {
             saved_ms: self.header.saved_ms,
             pause_ms,
         };
-        // They come first, because they have the older lives of series.
-        if !self.last_values.is_empty() {
-            Snapshot::open(&self.last_values[..])?.read_into(tables, pause_ms)?;
-            // With a successor, a table cannot be resumed, and does not count against the limits.
-            for index in 0..tables.list.len() {
-                let successor = tables.replace(index, Schema::default(), times.saved_ms);
-                tables.retire(successor.index);
-            }
-        }
         let mut records = Vec::new();
         let mut stats = SnapshotStats::default();
         while self.reader.next_block(&mut records)? {
@@ -214,22 +165,6 @@ pub(crate) fn write(
     tables: &Mutex<Tables>,
     header: &SnapshotHeader,
     out: impl Write,
-    written: impl FnMut(&mut Tables, usize, Range<u32>),
-) -> io::Result<SnapshotStats> {
-    write_slots(
-        tables,
-        header,
-        out,
-        |table, _| table.successor.is_none(),
-        written,
-    )
-}
-
-fn write_slots(
-    tables: &Mutex<Tables>,
-    header: &SnapshotHeader,
-    out: impl Write,
-    is_included: impl Fn(&Table, Slot<'_>) -> bool,
     mut written: impl FnMut(&mut Tables, usize, Range<u32>),
 ) -> io::Result<SnapshotStats> {
     let mut writer = BlockWriter::new(out)?;
@@ -252,8 +187,12 @@ fn write_slots(
             // The counts that continue in a successor are written with that table, which comes later.
             tables.move_counts(index, numbers.clone(), header.saved_ms);
             if let Some(table) = tables.get(index) {
-                let slots = table.slots.active(numbers.clone());
-                for slot in slots.filter(|slot| is_included(table, *slot)) {
+                // The home ends what a helper's replaced table has not passed on. A restored registry would continue
+                // such a table instead, so its owner collects before it saves.
+                let is_included = |slot: &Slot<'_>| {
+                    table.successor.is_none() || tables.holds_increments && !slot.is_empty()
+                };
+                for slot in table.slots.active(numbers.clone()).filter(is_included) {
                     // The schema is written with the first slot, so that empty tables are left out.
                     if stats.entities == entities_before {
                         writer.records.push(TABLE);

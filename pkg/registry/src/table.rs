@@ -15,8 +15,12 @@ use self::label_changes::SupersedingLabels;
 use self::overflow::OverflowSlots;
 use crate::limits::{Limiter, Rejected};
 use crate::native_histogram::Addition;
-use crate::schema::{MetricKind, NativeColumn, Schema, cells_at};
+use crate::schema::{MetricKind, NativeColumn, Part, Schema, cells_at};
 use crate::slots::{Identity, Slot, SlotMut, SlotState, Slots};
+
+/// The number of collections for which a retired table takes increments. A helper that keeps other settings must not
+/// keep it alive, because the limits do not apply to a replaced table.
+const LATE_COLLECTIONS: u8 = 4;
 
 /// The cumulative series of one schema.
 #[derive(Debug)]
@@ -29,6 +33,10 @@ pub(crate) struct Table {
     pub(crate) successor: Option<usize>,
     /// By the number of a slot, the collected metrics that have moved to the successor, one bit each.
     pub(crate) moved: Vec<u8>,
+    /// The parts of metrics that the table which it replaced did not have, by their bits, until the next collection.
+    pub(crate) added: Vec<(u8, Part)>,
+    /// The number of collections since it was retired.
+    retired_for: u8,
     /// The label sets that the limits have recently rejected.
     pub(crate) rejected: Rejected,
     pub(crate) superseding: Option<SupersedingLabels>,
@@ -66,6 +74,8 @@ impl Table {
             phase: Phase::Live,
             successor: None,
             moved: Vec::new(),
+            added: Vec::new(),
+            retired_for: 0,
             rejected: Rejected::default(),
             superseding: None,
             overflows: OverflowSlots::default(),
@@ -83,8 +93,8 @@ impl Table {
     ) -> Resolved {
         let (hash, known) = self.find(labels);
         // The values of a slot count against the limit on label values until it is freed, so they need
-        // no check.
-        if known.is_some() {
+        // no check, unless a lower limit has evicted one.
+        if known.is_some() && !self.has_evicted_value(labels, limiter) {
             return self.admit(hash, labels, known, has_failures, limiter, now_ms);
         }
         if let Some(superseding) = &mut self.superseding {
@@ -98,7 +108,7 @@ impl Table {
         let is_status = |name: &str, value: &str| self.schema.overflow.is_status(name, value);
         let (labels, (hash, known)) = match limiter.labels.limit(labels, is_status, &mut buffer) {
             Some(limited) => (limited, self.find(limited)),
-            None => (labels, (hash, None)),
+            None => (labels, (hash, known)),
         };
         let resolved = self.admit(hash, labels, known, has_failures, limiter, now_ms);
         limiter.buffer = buffer;
@@ -145,12 +155,18 @@ impl Table {
         // An overflow slot restarts when the reserve admits it.
         let restarts = self.successor.is_some()
             || slot.is_some_and(|slot| {
-                !slot.head.is_overflow && self.has_room(slot.labels(), limiter)
+                !slot.head.is_overflow
+                    && !self.has_evicted_value(slot.labels(), limiter)
+                    && self.has_room(slot.labels(), limiter)
             });
         if restarts {
             self.slots.revive(number, now_ms);
         }
         restarts
+    }
+
+    pub(crate) fn has_evicted_value(&self, labels: LabelSet<'_>, limiter: &Limiter) -> bool {
+        self.schema.limits_labels() && limiter.labels.is_evicted(labels)
     }
 
     /// Counts one more label set against the limits, if they allow it.
@@ -293,6 +309,18 @@ impl Table {
         !self.is_live() && !self.slots.is_empty()
     }
 
+    /// Returns whether a collection has to come before the series are saved or scraped: that ends what a retired table
+    /// still has, and starts what a new one has in addition.
+    pub(crate) fn has_pending_changes(&self) -> bool {
+        let mut slots = self.slots.range(0..self.slots.len());
+        (self.is_ending() || !self.added.is_empty()) && slots.any(|slot| slot.head.is_in_use())
+    }
+
+    /// Returns whether the table was retired so recently that helpers may still have counted by its settings.
+    pub(crate) fn takes_late_increments(&self) -> bool {
+        self.phase == Phase::Retired && self.retired_for < LATE_COLLECTIONS
+    }
+
     pub(crate) fn is_removed(&self) -> bool {
         self.phase == Phase::Removed
     }
@@ -306,9 +334,16 @@ impl Table {
     pub(crate) fn advance_removal(&mut self) {
         // Every `TableId`, which is needed to add to the table, holds a reference to the schema.
         let is_held = Arc::strong_count(&self.schema) > 1;
+        self.retired_for = if self.is_live() {
+            0
+        } else {
+            self.retired_for.saturating_add(1)
+        };
         match self.phase {
             Phase::Live | Phase::Removed => {}
-            _ if is_held || !self.slots.is_empty() => self.phase = Phase::Retired,
+            _ if is_held || !self.slots.is_empty() || self.retired_for < LATE_COLLECTIONS => {
+                self.phase = Phase::Retired;
+            }
             Phase::Retired => self.phase = Phase::Unreferenced,
             Phase::Unreferenced => {
                 self.phase = Phase::Removed;
@@ -322,6 +357,7 @@ impl Table {
         *self = Self {
             phase: self.phase,
             successor: self.successor,
+            retired_for: self.retired_for,
             ..Self::new(schema, self.slots.identity().clone())
         };
     }

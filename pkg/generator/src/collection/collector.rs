@@ -1,5 +1,6 @@
 //! The collector: turns a tenant's series into samples for remote write, and ends idle series.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -224,6 +225,9 @@ impl Collector {
                 }
             }
             collected.held.extend(output.finish());
+            if !Arc::ptr_eq(&source.registry, registry) {
+                registry.take_unscraped(&source.registry);
+            }
         }
         self.held_ms.store(started_ms, Ordering::Relaxed);
         metrics.registry.collected(

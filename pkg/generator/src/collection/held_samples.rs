@@ -1,13 +1,31 @@
 //! Holds the samples of a collection in memory, until the series are saved on disk or on another generator.
 //!
 //! Samples in the spool can be sent at any time, so they may get there only after that. This is a recording of
-//! the calls of a [`SampleSink`]. It takes about 26 bytes for each sample.
+//! the calls of a [`SampleSink`]. It is encoded, because a home that cannot write it passes it on in its final state.
+//! docs/internals/formats.md has the format.
 
+use encoding::{FieldError, Fields, put_bytes, put_number, put_signed, put_varint};
 use model::{
     BucketSpan, Exemplar, HistogramSample, LabelSet, Metadata, MetricType, Point, SampleSink,
     Series,
 };
 use telemetry::Expected as _;
+
+const VERSION: u8 = 1;
+
+/// The kinds of calls.
+const LABEL_SET: u8 = 1;
+const STARTED: u8 = 2;
+const METRIC: u8 = 3;
+const SERIES: u8 = 4;
+const HISTOGRAM: u8 = 5;
+
+/// The types of metrics that a registry has, by their numbers.
+const TYPES: [MetricType; 3] = [
+    MetricType::Counter,
+    MetricType::Gauge,
+    MetricType::Histogram,
+];
 
 /// The samples of a collection that have the same external labels.
 #[derive(Debug, Default)]
@@ -16,48 +34,11 @@ pub(crate) struct HeldSamples {
     pub(crate) trace_id_label: String,
     /// The time of the first push in these samples; 0 if there was none.
     pub(crate) pushed_ms: i64,
-    /// The calls in order. Each takes its arguments from the front of the lists below.
-    calls: Vec<Call>,
-    label_sets: Vec<u8>,
-    started_ms: Vec<i64>,
-    points: Vec<Point>,
-    exemplars: Vec<Exemplar>,
-    histograms: Vec<Histogram>,
-    spans: Vec<BucketSpan>,
-    counts: Vec<f64>,
-    /// The kind, help text and unit of metrics.
+    /// The type, help text and unit of metrics.
     metrics: Dictionary<(MetricType, String, String)>,
-    /// The name and `le` of series.
-    names: Dictionary<(String, Option<String>)>,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Call {
-    LabelSet {
-        bytes: u32,
-    },
-    Started,
-    Metric {
-        metadata: u32,
-    },
-    Series {
-        name: u32,
-        points: u8,
-        has_exemplar: bool,
-    },
-    Histogram {
-        name: u32,
-        samples: u8,
-        exemplars: u8,
-    },
-}
-
-/// A native histogram, with the numbers of its spans and counts in [`HeldSamples`].
-#[derive(Debug)]
-struct Histogram {
-    sample: HistogramSample<'static>,
-    spans: usize,
-    counts: usize,
+    /// The name of series, and their `le` or nothing.
+    names: Dictionary<(String, String)>,
+    calls: Vec<u8>,
 }
 
 /// Values by number. All label sets of a table repeat them in the same order, so a search starts after the
@@ -67,6 +48,9 @@ struct Dictionary<T> {
     values: Vec<T>,
     next: usize,
 }
+
+/// A sink that finds the time of the oldest sample.
+struct Oldest(i64);
 
 impl HeldSamples {
     pub(crate) fn new(
@@ -82,131 +66,175 @@ impl HeldSamples {
         }
     }
 
-    /// Repeats all calls for a sink.
-    pub(crate) fn replay(&self, sink: &mut impl SampleSink) {
-        let (mut label_sets, mut points) = (&self.label_sets[..], &self.points[..]);
-        let (mut started_ms, mut exemplars) = (self.started_ms.iter(), &self.exemplars[..]);
-        let (mut histograms, mut samples) = (self.histograms.iter(), Vec::new());
-        let (mut spans, mut counts) = (&self.spans[..], &self.counts[..]);
-        let mut next_exemplars = |count: u8| take(&mut exemplars, count.into());
-        for call in &self.calls {
-            match *call {
-                Call::LabelSet { bytes } => {
-                    let labels = take(&mut label_sets, bytes as usize);
-                    sink.label_set(LabelSet::from_canonical(labels));
-                }
-                Call::Started => sink.started(*started_ms.next().expected().unwrap_or(&0)),
-                Call::Metric { metadata } => {
-                    if let Some((kind, help, unit)) = self.metrics.get(metadata) {
-                        sink.metric(Metadata {
-                            kind: *kind,
-                            help,
-                            unit,
-                        });
-                    }
-                }
-                Call::Series {
-                    name,
-                    points: count,
-                    has_exemplar,
-                } => {
-                    let points = take(&mut points, count.into());
-                    if let Some((name, le)) = self.names.get(name) {
-                        let le = le.as_deref();
-                        let exemplar = next_exemplars(has_exemplar.into()).first();
-                        sink.series(Series { name, le }, points, exemplar.copied());
-                    }
-                }
-                Call::Histogram {
-                    name,
-                    samples: count,
-                    exemplars,
-                } => {
-                    samples.clear();
-                    samples.extend(histograms.by_ref().take(count.into()).map(|held| {
-                        HistogramSample {
-                            spans: take(&mut spans, held.spans),
-                            counts: take(&mut counts, held.counts),
-                            ..held.sample
-                        }
-                    }));
-                    if let Some((name, _)) = self.names.get(name) {
-                        sink.histogram(name, &samples, next_exemplars(exemplars));
-                    }
-                }
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = vec![VERSION];
+        put_signed(&mut out, self.pushed_ms);
+        put_bytes(&mut out, self.trace_id_label.as_bytes());
+        for pairs in [&self.external_labels, &self.names.values] {
+            put_varint(&mut out, pairs.len() as u64);
+            for text in pairs.iter().flat_map(|(first, second)| [first, second]) {
+                put_bytes(&mut out, text.as_bytes());
             }
         }
+        put_varint(&mut out, self.metrics.values.len() as u64);
+        for (kind, help, unit) in &self.metrics.values {
+            let number = TYPES.iter().position(|it| it == kind).expected();
+            put_varint(&mut out, number.unwrap_or(0) as u64);
+            put_bytes(&mut out, help.as_bytes());
+            put_bytes(&mut out, unit.as_bytes());
+        }
+        out.extend_from_slice(&self.calls);
+        out
     }
 
-    fn name(&mut self, Series { name, le }: Series<'_>) -> u32 {
-        self.names.number(
-            |known| known.0 == name && known.1.as_deref() == le,
-            || (name.to_owned(), le.map(str::to_owned)),
-        )
+    /// Reads encoded samples, and returns them with the time of the oldest one.
+    ///
+    /// # Errors
+    ///
+    /// [`FieldError`] if they are damaged, or have an unknown version.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, i64), FieldError> {
+        let mut fields = Fields::new(bytes);
+        if fields.byte()? != VERSION {
+            return Err(FieldError::OutOfRange);
+        }
+        let mut samples = Self {
+            pushed_ms: fields.signed()?,
+            trace_id_label: fields.text()?.to_owned(),
+            ..Self::default()
+        };
+        for pairs in [&mut samples.external_labels, &mut samples.names.values] {
+            for _ in 0..fields.varint()? {
+                pairs.push((fields.text()?.to_owned(), fields.text()?.to_owned()));
+            }
+        }
+        for _ in 0..fields.varint()? {
+            let kind = *TYPES.get(fields.index()?).ok_or(FieldError::OutOfRange)?;
+            let metric = (kind, fields.text()?.to_owned(), fields.text()?.to_owned());
+            samples.metrics.values.push(metric);
+        }
+        samples.calls = fields.rest().to_vec();
+        let mut oldest = Oldest(i64::MAX);
+        samples.try_to_replay(&mut oldest)?;
+        Ok((samples, oldest.0))
+    }
+
+    /// Repeats all calls for a sink.
+    pub(crate) fn replay(&self, sink: &mut impl SampleSink) {
+        // They were recorded by this process, or checked when they were decoded.
+        let _ = self.try_to_replay(sink).ok().expected();
+    }
+
+    fn try_to_replay(&self, sink: &mut impl SampleSink) -> Result<(), FieldError> {
+        let fields = &mut Fields::new(&self.calls);
+        let (mut points, mut exemplars, mut histograms) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut spans, mut counts) = (Vec::new(), Vec::new());
+        while !fields.is_empty() {
+            match fields.byte()? {
+                LABEL_SET => sink.label_set(LabelSet::from_canonical(fields.bytes()?)),
+                STARTED => sink.started(fields.i64()?),
+                METRIC => {
+                    let (kind, help, unit) = self.metrics.read(fields)?;
+                    let kind = *kind;
+                    sink.metric(Metadata { kind, help, unit });
+                }
+                SERIES => {
+                    let (name, le) = self.names.read(fields)?;
+                    let le = (!le.is_empty()).then_some(le.as_str());
+                    points.clear();
+                    read_list(fields, &mut points, read_point)?;
+                    exemplars.clear();
+                    read_list(fields, &mut exemplars, read_exemplar)?;
+                    sink.series(Series { name, le }, &points, exemplars.first().copied());
+                }
+                HISTOGRAM => {
+                    let (name, _) = self.names.read(fields)?;
+                    histograms.clear();
+                    spans.clear();
+                    counts.clear();
+                    read_list(fields, &mut histograms, |fields| {
+                        let (first_span, first_count) = (spans.len(), counts.len());
+                        let sample = read_histogram(fields)?;
+                        read_list(fields, &mut spans, read_span)?;
+                        read_list(fields, &mut counts, Fields::number)?;
+                        Ok((sample, first_span..spans.len(), first_count..counts.len()))
+                    })?;
+                    let samples =
+                        histograms
+                            .drain(..)
+                            .map(|(sample, of_spans, of_counts)| HistogramSample {
+                                spans: spans.get(of_spans).unwrap_or_default(),
+                                counts: counts.get(of_counts).unwrap_or_default(),
+                                ..sample
+                            });
+                    let samples: Vec<_> = samples.collect();
+                    exemplars.clear();
+                    read_list(fields, &mut exemplars, read_exemplar)?;
+                    sink.histogram(name, &samples, &exemplars);
+                }
+                _ => return Err(FieldError::OutOfRange),
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins a call for a series.
+    fn put_call(&mut self, kind: u8, name: &str, le: &str) {
+        let number = self.names.number(
+            |known| known.0 == name && known.1 == le,
+            || (name.to_owned(), le.to_owned()),
+        );
+        self.calls.push(kind);
+        put_varint(&mut self.calls, number);
     }
 }
 
 impl SampleSink for HeldSamples {
     fn label_set(&mut self, labels: LabelSet<'_>) {
-        let bytes = labels.as_bytes().len() as u32;
-        self.label_sets.extend_from_slice(labels.as_bytes());
-        self.calls.push(Call::LabelSet { bytes });
+        self.calls.push(LABEL_SET);
+        put_bytes(&mut self.calls, labels.as_bytes());
     }
 
     fn started(&mut self, timestamp_ms: i64) {
-        self.started_ms.push(timestamp_ms);
-        self.calls.push(Call::Started);
+        self.calls.push(STARTED);
+        self.calls.extend_from_slice(&timestamp_ms.to_le_bytes());
     }
 
     fn metric(&mut self, Metadata { kind, help, unit }: Metadata<'_>) {
-        let metadata = self.metrics.number(
+        let number = self.metrics.number(
             |known| known.0 == kind && known.1 == help && known.2 == unit,
             || (kind, help.to_owned(), unit.to_owned()),
         );
-        self.calls.push(Call::Metric { metadata });
+        self.calls.push(METRIC);
+        put_varint(&mut self.calls, number);
     }
 
     fn series(&mut self, series: Series<'_>, points: &[Point], exemplar: Option<Exemplar>) {
-        let name = self.name(series);
-        self.points.extend_from_slice(points);
-        self.exemplars.extend(exemplar);
-        self.calls.push(Call::Series {
-            name,
-            // A collection gives a series at most two.
-            points: points.len() as u8,
-            has_exemplar: exemplar.is_some(),
+        self.put_call(SERIES, series.name, series.le.unwrap_or(""));
+        put_list(&mut self.calls, points, |out, point| {
+            out.extend_from_slice(&point.timestamp_ms.to_le_bytes());
+            put_number(out, point.value);
         });
+        put_list(&mut self.calls, exemplar.as_slice(), put_exemplar);
     }
 
     fn histogram(&mut self, name: &str, samples: &[HistogramSample<'_>], exemplars: &[Exemplar]) {
-        let name = self.name(Series { name, le: None });
-        for sample in samples {
-            self.spans.extend_from_slice(sample.spans);
-            self.counts.extend_from_slice(sample.counts);
-            self.histograms.push(Histogram {
-                sample: HistogramSample {
-                    timestamp_ms: sample.timestamp_ms,
-                    started_ms: sample.started_ms,
-                    count: sample.count,
-                    sum: sample.sum,
-                    schema: sample.schema,
-                    zero_threshold: sample.zero_threshold,
-                    zero_count: sample.zero_count,
-                    spans: &[],
-                    counts: &[],
-                    is_float: sample.is_float,
-                    is_restart: sample.is_restart,
-                },
-                spans: sample.spans.len(),
-                counts: sample.counts.len(),
-            });
-        }
-        self.exemplars.extend_from_slice(exemplars);
-        self.calls.push(Call::Histogram {
-            name,
-            samples: samples.len() as u8,
-            exemplars: exemplars.len() as u8,
-        });
+        self.put_call(HISTOGRAM, name, "");
+        put_list(&mut self.calls, samples, put_histogram);
+        put_list(&mut self.calls, exemplars, put_exemplar);
+    }
+}
+
+impl SampleSink for Oldest {
+    fn label_set(&mut self, _: LabelSet<'_>) {}
+
+    fn series(&mut self, _: Series<'_>, points: &[Point], _: Option<Exemplar>) {
+        self.0 = points.iter().fold(self.0, |ms, it| ms.min(it.timestamp_ms));
+    }
+
+    fn histogram(&mut self, _: &str, samples: &[HistogramSample<'_>], _: &[Exemplar]) {
+        self.0 = samples
+            .iter()
+            .fold(self.0, |ms, it| ms.min(it.timestamp_ms));
     }
 }
 
@@ -221,7 +249,7 @@ impl<T> Default for Dictionary<T> {
 
 impl<T> Dictionary<T> {
     /// Returns the number of the value that matches, and adds a new one if none does.
-    fn number(&mut self, matches: impl Fn(&T) -> bool, new: impl FnOnce() -> T) -> u32 {
+    fn number(&mut self, matches: impl Fn(&T) -> bool, new: impl FnOnce() -> T) -> u64 {
         let mut numbers = (self.next..self.values.len()).chain(0..self.next);
         let found = numbers.find(|number| self.values.get(*number).is_some_and(&matches));
         let number = found.unwrap_or_else(|| {
@@ -229,17 +257,102 @@ impl<T> Dictionary<T> {
             self.values.len() - 1
         });
         self.next = number + 1;
-        number as u32
+        number as u64
     }
 
-    fn get(&self, number: u32) -> Option<&T> {
-        self.values.get(number as usize).expected()
+    /// Reads a number, and returns its value.
+    fn read(&self, fields: &mut Fields<'_>) -> Result<&T, FieldError> {
+        self.values
+            .get(fields.index()?)
+            .ok_or(FieldError::OutOfRange)
     }
 }
 
-/// Removes and returns the first values of a list.
-fn take<'a, T>(values: &mut &'a [T], count: usize) -> &'a [T] {
-    values.split_off(..count).expected().unwrap_or_default()
+fn put_list<T>(out: &mut Vec<u8>, values: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
+    put_varint(out, values.len() as u64);
+    for value in values {
+        put(out, value);
+    }
+}
+
+/// Appends the values of a list to `values`.
+fn read_list<'a, T>(
+    fields: &mut Fields<'a>,
+    values: &mut Vec<T>,
+    mut read: impl FnMut(&mut Fields<'a>) -> Result<T, FieldError>,
+) -> Result<(), FieldError> {
+    for _ in 0..fields.varint()? {
+        values.push(read(fields)?);
+    }
+    Ok(())
+}
+
+fn read_point(fields: &mut Fields<'_>) -> Result<Point, FieldError> {
+    Ok(Point {
+        timestamp_ms: fields.i64()?,
+        value: fields.number()?,
+    })
+}
+
+fn put_exemplar(out: &mut Vec<u8>, exemplar: &Exemplar) {
+    out.extend_from_slice(&exemplar.trace_id);
+    put_number(out, exemplar.value);
+    out.extend_from_slice(&exemplar.timestamp_ms.to_le_bytes());
+}
+
+fn read_exemplar(fields: &mut Fields<'_>) -> Result<Exemplar, FieldError> {
+    Ok(Exemplar {
+        trace_id: fields.array()?,
+        value: fields.number()?,
+        timestamp_ms: fields.i64()?,
+    })
+}
+
+fn put_histogram(out: &mut Vec<u8>, sample: &HistogramSample<'_>) {
+    out.extend_from_slice(&sample.timestamp_ms.to_le_bytes());
+    out.extend_from_slice(&sample.started_ms.to_le_bytes());
+    for number in [
+        sample.count,
+        sample.sum,
+        sample.zero_threshold,
+        sample.zero_count,
+    ] {
+        put_number(out, number);
+    }
+    out.extend([
+        sample.schema as u8,
+        sample.is_float.into(),
+        sample.is_restart.into(),
+    ]);
+    put_list(out, sample.spans, |out, span| {
+        put_signed(out, span.offset.into());
+        put_varint(out, span.length.into());
+    });
+    put_list(out, sample.counts, |out, count| put_number(out, *count));
+}
+
+/// Reads a native histogram up to its buckets.
+fn read_histogram(fields: &mut Fields<'_>) -> Result<HistogramSample<'static>, FieldError> {
+    Ok(HistogramSample {
+        timestamp_ms: fields.i64()?,
+        started_ms: fields.i64()?,
+        count: fields.number()?,
+        sum: fields.number()?,
+        zero_threshold: fields.number()?,
+        zero_count: fields.number()?,
+        schema: fields.byte()? as i8,
+        is_float: fields.byte()? != 0,
+        is_restart: fields.byte()? != 0,
+        spans: &[],
+        counts: &[],
+    })
+}
+
+fn read_span(fields: &mut Fields<'_>) -> Result<BucketSpan, FieldError> {
+    Ok(BucketSpan {
+        offset: i32::try_from(fields.signed()?).map_err(|_| FieldError::OutOfRange)?,
+        length: fields.small()?,
+    })
 }
 
 #[cfg(test)]
@@ -341,5 +454,27 @@ mod tests {
         write(&mut held);
         held.replay(&mut got);
         assert_eq!(got, want);
+    }
+
+    #[test]
+    fn encoded_samples_have_the_format_of_their_version() {
+        let labels = [("zone".to_owned(), "a".to_owned())];
+        let (mut want, mut held) = (Calls::default(), HeldSamples::new(&labels, "trace", 7));
+        write(&mut want);
+        write(&mut held);
+        let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "held-samples");
+        format.check(VERSION.into(), &held.encode()).unwrap();
+        for (version, kept) in format.kept().unwrap() {
+            let ((read, oldest_ms), mut got) =
+                (HeldSamples::decode(&kept).unwrap(), Calls::default());
+            read.replay(&mut got);
+            assert_eq!(got, want, "{version}");
+            assert_eq!(
+                (&read.external_labels[..], &*read.trace_id_label),
+                (&labels[..], "trace")
+            );
+            assert_eq!((read.pushed_ms, oldest_ms), (7, 0));
+            assert!(HeldSamples::decode(&kept[..kept.len() - 1]).is_err());
+        }
     }
 }

@@ -3,43 +3,93 @@
 //! Nothing leaves a generator before a state that has it is safe, because counters continue from that state after a
 //! crash. Only that step has two forms: a single process writes a file, and a home asks a quorum.
 
+use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
+use overrides::TenantConfig;
+use proto::cluster::TenantState;
 
-use super::{Collected, CollectionKind};
+use super::{CollectionKind, HeldSamples};
 use crate::tenants::Tenants;
 use crate::tenants::instance::Instance;
 
 /// Samples and scrapes that wait for a safe state. If it is dropped, scrapes fail, and the counts stay in the series.
 #[derive(Debug)]
 pub(crate) struct Round {
-    /// `None` if nothing was collected.
-    collected: Option<Collected>,
-    scrapes: Vec<SyncSender<Bytes>>,
-    /// The series for the scrapes.
-    registry: Bytes,
+    /// Whether the periodic work for the tenant was due, and whether that has collected any series.
+    is_collection: bool,
+    has_collected: bool,
+    /// The number of series that have ended.
+    ended: u64,
+    /// Oldest first.
+    samples: Vec<HeldSamples>,
+    scrapes: Vec<SyncSender<SafeState>>,
+    /// What the scrapes get.
+    safe: SafeState,
     /// The positions in streams that become safe.
     positions: Bytes,
 }
 
+/// The answer to a scrape.
+#[derive(Clone, Debug)]
+pub(crate) struct SafeState {
+    /// The number of the round.
+    pub(crate) round: i64,
+    /// The settings when it began.
+    pub(crate) config: Arc<TenantConfig>,
+    /// The parts of the state that a scrape shows.
+    pub(crate) state: TenantState,
+}
+
 impl Round {
-    /// Collects the series, unless the round is only for scrapes.
+    /// Collects the series if `kind` says so. A round for a scrape or a copy collects them, too, if a change of
+    /// settings has ended some or begun others: neither a state nor a scraper can tell what is still to be written.
     pub(crate) fn begin(
         instance: &Instance,
         kind: Option<CollectionKind>,
-        scrapes: Vec<SyncSender<Bytes>>,
+        scrapes: Vec<SyncSender<SafeState>>,
     ) -> Self {
+        let config = instance.config();
+        let scraped = instance.scrape_marks.scraped(instance.clock.unix_millis());
+        instance.registry().note_scraped(scraped);
+        let is_needed = || instance.needs_collection(!scrapes.is_empty());
+        let kind = kind.or_else(|| is_needed().then_some(CollectionKind::Periodic));
+        let collected = kind.and_then(|kind| instance.collect(kind));
+        let (has_collected, collected) = (collected.is_some(), collected.unwrap_or_default());
+        let round = instance.scrape_marks.next_round();
+        instance.registry().advance_unscraped(round);
         Self {
-            collected: kind.and_then(|kind| instance.collect(kind)),
+            is_collection: kind.is_some(),
+            has_collected,
+            ended: collected.ended,
+            samples: collected.held,
             scrapes,
-            registry: Bytes::new(),
+            safe: SafeState {
+                round,
+                config,
+                state: TenantState::default(),
+            },
             positions: Bytes::new(),
         }
     }
 
+    /// Adds older samples, which a former home could not write.
+    pub(crate) fn write_first(&mut self, samples: Vec<HeldSamples>) {
+        self.samples.splice(..0, samples);
+    }
+
+    /// Gives up the round, and returns its samples.
+    pub(crate) fn into_samples(self) -> Vec<HeldSamples> {
+        self.samples
+    }
+
+    pub(crate) fn is_collection(&self) -> bool {
+        self.is_collection
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
-        self.collected.is_none() && !self.has_scrapes()
+        !self.has_collected && !self.has_samples() && !self.has_scrapes()
     }
 
     pub(crate) fn has_scrapes(&self) -> bool {
@@ -47,34 +97,38 @@ impl Round {
     }
 
     pub(crate) fn has_samples(&self) -> bool {
-        self.collected
-            .as_ref()
-            .is_some_and(|it| !it.held.is_empty())
+        !self.samples.is_empty()
     }
 
     /// Returns the number of series that have ended.
     pub(crate) fn ended(&self) -> u64 {
-        self.collected.as_ref().map_or(0, |it| it.ended)
+        self.ended
     }
 
-    /// Notes parts of the state that is about to be made safe. It must have been cut after the round began.
-    pub(crate) fn note_state(&mut self, registry: &Bytes, positions: Bytes) {
+    /// Notes the state that is about to be made safe, and the positions that become safe with it. It must have been
+    /// cut after the round began.
+    pub(crate) fn note_state(&mut self, state: &TenantState, positions: Bytes) {
         self.positions = positions;
         if self.has_scrapes() {
-            self.registry = registry.clone();
+            self.safe.state = TenantState {
+                registry: state.registry.clone(),
+                unscraped: state.unscraped.clone(),
+                labels: state.labels.clone(),
+                ..TenantState::default()
+            };
         }
     }
 
     /// Appends the samples, lets readers commit their records, and answers the scrapes. The state must be safe.
     pub(crate) fn release(self, tenants: &Tenants, instance: &Instance) {
         let tenant = instance.aggregator().identity.tenant.clone();
-        for samples in self.collected.iter().flat_map(|it| &it.held) {
+        for samples in &self.samples {
             tenants.outlet.append(&tenant, instance, samples);
         }
         instance.positions.lock().confirm(&self.positions);
         for scrape in self.scrapes {
             // Fails if the scrape has timed out.
-            let _ = scrape.try_send(self.registry.clone());
+            let _ = scrape.try_send(self.safe.clone());
         }
     }
 }

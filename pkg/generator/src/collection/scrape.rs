@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use model::TenantId;
 use overrides::TenantConfig;
-use registry::Registry;
+use registry::{Registry, Scrape, Scraped};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::SafeState;
 use crate::generator::Generator;
-use crate::tenants::instance::Instance;
+use crate::tenants::instance::{Instance, saved_labels};
 
 /// How long a scrape in a cluster waits until the next generator has a copy of the series.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,7 +21,26 @@ pub struct ScrapeTarget {
     generator: Generator,
     tenant: TenantId,
     instance: Arc<Instance>,
-    external_labels: Arc<[(String, String)]>,
+}
+
+/// What one scrape shows.
+#[derive(Debug)]
+pub struct ScrapedSeries {
+    /// A copy of the series.
+    pub registry: Arc<Registry>,
+    /// How to read it.
+    pub scrape: Scrape,
+    /// The labels to add to all series.
+    pub external_labels: Vec<(String, String)>,
+}
+
+/// A scrape that waits for a safe state.
+#[derive(Debug)]
+pub(crate) struct PendingScrape {
+    scrape: Scrape,
+    /// The group of the scraper, if it stores what it scrapes.
+    group: Option<u64>,
+    pub(crate) answer: mpsc::Receiver<SafeState>,
 }
 
 /// A scraper's identity and visits, as one node knows them. Times are in milliseconds since the Unix epoch.
@@ -42,7 +62,6 @@ impl Generator {
         instance.is_home().then(|| ScrapeTarget {
             generator: self.clone(),
             tenant: tenant.clone(),
-            external_labels: instance.registry().external_labels(),
             instance,
         })
     }
@@ -59,64 +78,98 @@ impl ScrapeTarget {
         self.instance.registry().active().series
     }
 
-    /// Returns the labels to add to all series.
-    pub fn external_labels(&self) -> Vec<(String, String)> {
-        self.external_labels.to_vec()
-    }
-
-    /// Returns the time after which series have started that a scraper gets as 0. Call this before
-    /// [`series`](Self::series), which makes it a part of the state that older ones have shown their values.
-    pub fn zeros_after_ms(&self, scraper: &Scraper) -> i64 {
-        let (instance, group) = (&self.instance, xxh3_64(&scraper.group));
-        // Without a mark, it may have seen older series at a previous home of an earlier version.
-        let unknown = || scraper.first_ms.max(instance.role().home_since_ms() - 1);
-        let shown_ms = instance.scrape_marks.get(group).unwrap_or_else(unknown);
-        let after_ms = shown_ms.max(scraper.last_ms);
-        // The mark stands still while no series starts, so that the state of an idle tenant does not change.
-        let newest_ms = instance.registry().newest_start_ms();
-        instance
-            .scrape_marks
-            .advance(group, after_ms.min(newest_ms));
-        after_ms
-    }
-
-    /// Returns the series for a scrape, and its time; `None` if they cannot be saved or confirmed. Blocks.
+    /// Returns the series for a scraper, or for another client; `None` if they cannot be saved or confirmed. Blocks.
     ///
     /// These series are on disk, or the next generator has confirmed them. After a crash, counters continue from those,
     /// and a scraper that had seen higher values would take that for a reset.
-    pub fn series(&self, takes_exemplars: bool) -> Option<(Arc<Registry>, i64)> {
-        let series = self.safe_series(takes_exemplars)?;
-        // A collection in between may have started the series of other external labels.
-        (self.instance.registry().external_labels() == self.external_labels).then_some(series)
+    pub fn series(
+        &self,
+        scraper: Option<&Scraper>,
+        takes_exemplars: bool,
+    ) -> Option<ScrapedSeries> {
+        // A second attempt follows if the settings change during the first one.
+        for _ in 0..2 {
+            let pending = self.request(scraper, takes_exemplars, Instant::now());
+            let safe = pending.answer.recv_timeout(CONFIRMATION_TIMEOUT).ok()?;
+            if let Some(series) = self.read(&pending, &safe) {
+                return Some(series);
+            }
+        }
+        None
     }
 
-    fn safe_series(&self, takes_exemplars: bool) -> Option<(Arc<Registry>, i64)> {
-        let Self {
-            generator,
-            tenant,
-            instance,
-            ..
-        } = self;
-        let (homes, state_dir) = (generator.homes(), generator.tenants.state_dir.as_deref());
+    /// Asks for a round that makes the series safe.
+    pub(crate) fn request(
+        &self,
+        scraper: Option<&Scraper>,
+        takes_exemplars: bool,
+        now: Instant,
+    ) -> PendingScrape {
+        let instance = &self.instance;
         instance.waiting_spans().expire();
         let now_ms = instance.now_ms();
         if takes_exemplars {
             instance.collector.note_exemplar_scrape(now_ms);
-        }
-        // Nothing continues these series after a crash, so the live values are safe to show.
-        if homes.is_none() && state_dir.is_none() {
-            return Some((instance.registry(), now_ms));
-        }
-        if takes_exemplars {
             // The scrape reads a copy, so it would not mark them in the live registry.
             instance.registry().mark_exemplars_as_scraped(now_ms);
         }
-        let (sender, receiver) = mpsc::sync_channel(1);
-        match homes {
-            Some(homes) => homes.scrape(tenant, sender, Instant::now()),
-            None => instance.run_round(None, Some(sender), &generator.tenants),
+        let group = scraper.map(|scraper| xxh3_64(&scraper.group));
+        let last_ms = scraper
+            .zip(group)
+            .map(|(scraper, group)| self.zeros_after_ms(scraper, group));
+        let (sender, answer) = mpsc::sync_channel(1);
+        match self.generator.homes() {
+            Some(homes) => homes.scrape(&self.tenant, sender, now),
+            None => instance.run_round(None, Some(sender), &self.generator.tenants),
         }
-        let snapshot = receiver.recv_timeout(CONFIRMATION_TIMEOUT).ok()?;
-        Some((instance.role().registry_of(&snapshot).ok()?, now_ms))
+        let scrape = Scrape {
+            now_ms,
+            takes_exemplars,
+            last_ms,
+        };
+        PendingScrape {
+            scrape,
+            group,
+            answer,
+        }
+    }
+
+    /// Returns the series of a safe state; `None` if the settings have changed since its round began. The scraper
+    /// could then see a new metric before its zero.
+    pub(crate) fn read(&self, pending: &PendingScrape, safe: &SafeState) -> Option<ScrapedSeries> {
+        let (instance, scrape) = (&self.instance, pending.scrape);
+        let registry = instance.role().registry_of(&safe.state).ok()?;
+        if !Arc::ptr_eq(&safe.config, &instance.config()) {
+            return None;
+        }
+        if let Some((group, started_until_ms)) = pending.group.zip(scrape.last_ms) {
+            let scraped = Scraped {
+                round: safe.round,
+                counted_before_ms: scrape.now_ms,
+                started_until_ms,
+            };
+            instance.scrape_marks.note_scraped(group, scraped);
+        }
+        Some(ScrapedSeries {
+            registry,
+            scrape,
+            external_labels: saved_labels(&safe.state).unwrap_or_default(),
+        })
+    }
+
+    /// Returns the time after which series have started that a scraper gets as 0. The next round makes it a part of
+    /// the state that older ones have shown their values.
+    fn zeros_after_ms(&self, scraper: &Scraper, group: u64) -> i64 {
+        let (instance, marks) = (&self.instance, &self.instance.scrape_marks);
+        // Without a mark, it may have seen older series at a previous home of an earlier version.
+        let unknown = || scraper.first_ms.max(instance.role().home_since_ms() - 1);
+        let after_ms = marks
+            .get(group)
+            .unwrap_or_else(unknown)
+            .max(scraper.last_ms);
+        // The mark stands still while no series starts, so that the state of an idle tenant does not change.
+        let shown_ms = after_ms.min(instance.registry().newest_start_ms());
+        marks.advance(group, shown_ms, instance.clock.unix_millis());
+        after_ms
     }
 }

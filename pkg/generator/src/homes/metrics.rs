@@ -20,6 +20,7 @@ pub struct HomeMetrics {
     lacks_quorum: Gauge,
     takeovers: Family<ByState, Counter>,
     pub(super) unconfirmed_collections: Counter,
+    pub(super) dropped_collections: Counter,
     pub(super) spans_lost: Counter,
     pub(super) series_rejected: Counter,
     tenant_load: Family<ByTenant, Gauge<f64, AtomicU64>>,
@@ -58,6 +59,10 @@ impl HomeMetrics {
             unconfirmed_collections: registry.add(
                 "home_unconfirmed_collections",
                 "Collections whose samples were sent although no other generator took their copy",
+            ),
+            dropped_collections: registry.add(
+                "home_dropped_collections",
+                "Collections whose samples were never sent, because their home was replaced and its successor did not get them",
             ),
             spans_lost: registry.add(
                 "home_spans_lost",
@@ -147,6 +152,7 @@ mod tests {
             "home_copy_bytes 3",
             "home_lacks_quorum 1",
             "home_unconfirmed_collections_total 1",
+            "home_dropped_collections_total 0",
             "home_spans_lost_total 4",
             "home_series_rejected_total 5",
             "home_takeovers_total{state=\"continued\"} 1",

@@ -16,7 +16,7 @@ use telemetry::error_chain;
 use super::earlier_buckets::for_any_version;
 use super::shared_targets::SharedTargets;
 use super::{Homes, wire};
-use crate::collection::{CollectionKind, Round};
+use crate::collection::{CollectionKind, HeldSamples, Round, SafeState};
 use crate::tenants::instance::Instance;
 
 /// How long the home remembers the last increments of a helper in a mixed cluster, in milliseconds.
@@ -26,8 +26,10 @@ const APPLIED_MEMORY_MS: i64 = 60 * 60_000;
 #[derive(Debug, Default)]
 pub(super) struct Series {
     /// Scrapes that wait for the next round.
-    pub(super) scrapes: Vec<mpsc::SyncSender<Bytes>>,
+    pub(super) scrapes: Vec<mpsc::SyncSender<SafeState>>,
     held: Option<Box<Held>>,
+    /// The samples that a former home could not write. The next round has them.
+    inherited: Vec<HeldSamples>,
     applied: Vec<AppliedIncrements>,
     pub(super) targets: SharedTargets,
     /// Whether the series have ended at a stop, and how many they were.
@@ -55,9 +57,17 @@ pub(super) struct SeriesHost<'a> {
 }
 
 impl Series {
-    /// Drops the samples and scrapes that wait for a quorum. The counts stay in the series.
-    pub(super) fn drop_unconfirmed(&mut self) {
-        (self.held, self.scrapes) = (None, Vec::new());
+    /// Removes and returns the samples that wait for a quorum, oldest first. The scrapes that wait fail.
+    pub(super) fn take_unwritten(&mut self) -> Vec<HeldSamples> {
+        self.scrapes.clear();
+        let mut samples = std::mem::take(&mut self.inherited);
+        samples.extend(
+            self.held
+                .take()
+                .into_iter()
+                .flat_map(|held| held.round.into_samples()),
+        );
+        samples
     }
 }
 
@@ -127,6 +137,45 @@ impl SeriesHost<'_> {
             applied_ms,
         });
         true
+    }
+
+    /// Reads the samples that the home of a state could not write, and returns them with the time of the oldest.
+    fn read_unwritten(&self, state: &TenantState) -> (Vec<HeldSamples>, i64) {
+        let decoded = state
+            .unwritten
+            .iter()
+            .map(|bytes| HeldSamples::decode(bytes));
+        let Ok((samples, times)) = decoded.collect::<Result<(Vec<_>, Vec<i64>), _>>() else {
+            self.report_dropped_samples();
+            return (Vec::new(), i64::MAX);
+        };
+        (samples, times.into_iter().min().unwrap_or(i64::MAX))
+    }
+
+    fn report_rejected(&self, source: &str, series: u64) {
+        let state = &self.homes.state;
+        state.metrics.series_rejected.inc_by(series);
+        if series > 0
+            && let Some(suppressed) = state.rejection_log.admit()
+        {
+            tracing::warn!(
+                tenant = %self.tenant, helper = source, series, suppressed,
+                "a helper has other metrics than this generator, or unrelated histogram buckets; their \
+                 counts are lost until both have the same settings for the tenant"
+            );
+        }
+    }
+
+    fn report_dropped_samples(&self) {
+        let state = &self.homes.state;
+        state.metrics.dropped_collections.inc();
+        if let Some(suppressed) = state.dropped_log.admit() {
+            tracing::warn!(
+                tenant = %self.tenant, suppressed,
+                "a home was replaced during a collection, and its successor did not get the samples; series that \
+                 began or ended in that interval may lack their first or last counts"
+            );
+        }
     }
 
     fn report_unreadable(&self, source: &str, spans: u64, error: &registry::RestoreError) {
@@ -226,19 +275,29 @@ impl Host for SeriesHost<'_> {
             Some((restored.ok()?, state))
         });
         let has_continued = restored.is_some();
-        role.become_home(restored, after_ms);
+        let unwritten = restored
+            .as_ref()
+            .map(|(_, state)| self.read_unwritten(state));
+        let (inherited, inherited_ms) = unwritten.unwrap_or((Vec::new(), i64::MAX));
+        let rejected = role.become_home(restored, after_ms, inherited_ms);
+        self.report_rejected(&self.view.id, rejected);
         self.homes.state.metrics.taken_over(has_continued);
         *self.series = Series {
             applied: state.unwrap_or_default().applied,
+            inherited,
             ..Series::default()
         };
         Some(has_continued)
     }
 
     fn become_helper(&mut self) -> Option<Snapshot> {
-        self.series.drop_unconfirmed();
+        let mut unwritten = self.series.take_unwritten();
         let home = self.home()?;
-        let (state, spans) = home.role().become_helper();
+        unwritten.extend(Round::begin(&home, None, Vec::new()).into_samples());
+        let (mut state, spans) = home.role().become_helper();
+        // The state says that destinations have these zeros and last values. Only a final state has the samples, so a
+        // successor that continues it knows that no other home has written them.
+        state.unwritten = unwritten.iter().map(HeldSamples::encode).collect();
         Some(self.snapshot_of(&home, state, spans))
     }
 
@@ -256,7 +315,8 @@ impl Host for SeriesHost<'_> {
             Some(Collection::Regular) if has_time => Some(CollectionKind::Periodic),
             Some(Collection::Regular) | None => None,
         };
-        let round = Round::begin(&instance, kind, std::mem::take(&mut self.series.scrapes));
+        let mut round = Round::begin(&instance, kind, std::mem::take(&mut self.series.scrapes));
+        round.write_first(std::mem::take(&mut self.series.inherited));
         if kind == Some(CollectionKind::End) {
             (self.series.has_ended, self.series.ended) = (true, round.ended());
         }
@@ -279,8 +339,7 @@ impl Host for SeriesHost<'_> {
         let spans = home.role().take_uncopied_spans();
         let state = home.role().state();
         if let Some(held) = &mut self.series.held {
-            held.round
-                .note_state(&state.registry, state.positions.clone());
+            held.round.note_state(&state, state.positions.clone());
         }
         self.snapshot_of(&home, state, spans)
     }
@@ -326,29 +385,22 @@ impl Host for SeriesHost<'_> {
         if *for_memory == 0 && *id != (0, 0) && !self.note_applied(source, *id) {
             return;
         }
-        let state = &self.homes.state;
         // The helper may have new settings already. A home without pushes would apply them only at its next
         // collection, and reject new metrics until then.
         home.update_unless_collecting(&self.homes.tenants.dependencies.overrides);
         match home.role().add_increments(body, *spans) {
-            Ok(0) => {}
-            Ok(series) => {
-                state.metrics.series_rejected.inc_by(series);
-                if let Some(suppressed) = state.rejection_log.admit() {
-                    tracing::warn!(
-                        tenant = %self.tenant, helper = source, series, suppressed,
-                        "a helper has other metrics than this generator, or unrelated histogram buckets; their \
-                         counts are lost until both have the same settings for the tenant"
-                    );
-                }
-            }
+            Ok(series) => self.report_rejected(source, series),
             // Sending them again would not help.
             Err(error) => self.report_unreadable(source, *spans, &error),
         }
     }
 
     fn counts_between(&mut self, earlier: &Bytes, later: &Bytes, spans: u64) -> Option<Bytes> {
-        let later = self.read(later)?;
+        let (earlier, later) = (wire::body(earlier), self.read(later)?);
+        // The successor has continued the earlier state, which lacks the samples that this home could not write.
+        if later.unwritten != earlier.unwritten {
+            self.report_dropped_samples();
+        }
         if !later.positions.is_empty() {
             // Readers repeat the records from Kafka at the next home, and the counts of direct pushes cannot be told
             // apart from theirs.
@@ -357,7 +409,7 @@ impl Host for SeriesHost<'_> {
             }
             return None;
         }
-        let counts = registry::increments_between(&wire::body(earlier).registry, &later.registry);
+        let counts = registry::increments_between(&earlier.registry, &later.registry);
         let counts =
             counts.inspect_err(|error| self.report_unreadable(&self.view.id, spans, error));
         let counts = counts.ok()?;
@@ -367,8 +419,7 @@ impl Host for SeriesHost<'_> {
             if let Some(suppressed) = state.loss_log.admit() {
                 tracing::error!(
                     tenant = %self.tenant, spans, suppressed,
-                    "spans may be missing in some histograms or overflow series, which restarted while this home \
-                     was replaced"
+                    "spans may be missing in some histograms, which restarted while this home was replaced"
                 );
             }
         }

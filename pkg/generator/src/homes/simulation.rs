@@ -181,12 +181,8 @@ fn home_that_fails_during_its_stop_loses_its_tenant_whatever_happens() {
 #[test]
 fn stop_does_not_wait_for_a_generator_that_has_crashed() {
     let options = Options {
-        bug: None,
-        series_limit: 0,
-        has_scraper: false,
-        has_topic: false,
-        zones: 1,
         pin: "node-1",
+        ..Options::default()
     };
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::new(0, options, directory.path());

@@ -4,8 +4,8 @@
 //! owns both, and the locks that order pushes, collections and changes of settings. [`WaitingSpans`]
 //! and [`Role`] are its operations for the service graph and for a cluster.
 
-mod external_labels;
 mod learned_targets;
+mod pending_changes;
 mod role;
 mod saving;
 mod scrape_marks;
@@ -33,7 +33,7 @@ use self::scrape_marks::ScrapeMarks;
 use self::settings::pause_ms;
 pub use self::settings::{destinations, limits};
 pub(crate) use self::settings::{helper_limits, stale_ms};
-pub(crate) use self::state::restore_series;
+pub(crate) use self::state::{restore_series, saved_labels};
 use self::status::Status;
 pub use self::status::{TenantLoad, TenantOverview};
 pub(crate) use self::stream_clock::StreamClock;

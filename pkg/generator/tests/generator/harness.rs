@@ -88,20 +88,15 @@ impl Harness {
         };
         let scrape = move || {
             let takes_exemplars = negotiated.takes_exemplars();
-            let (series, now_ms) = target.series(takes_exemplars).unwrap();
-            let times = registry::Scrape {
-                now_ms,
-                takes_exemplars,
-                last_ms: None,
-            };
+            let series = target.series(None, takes_exemplars).unwrap();
             let options = ResponseOptions {
                 negotiated,
-                external_labels: target.external_labels(),
+                external_labels: series.external_labels,
                 trace_id_label: target.config().registry.trace_id_label_name.clone(),
                 has_created_lines: false,
             };
             let mut text = Vec::new();
-            write_response(&series, times, options, &mut text).unwrap();
+            write_response(&series.registry, series.scrape, options, &mut text).unwrap();
             String::from_utf8(text).unwrap()
         };
         tokio::task::spawn_blocking(scrape).await.unwrap()

@@ -378,9 +378,8 @@ fn replicas_of_a_scraper_get_their_zeros_after_a_restart_and_none_after_a_value(
             last_ms,
             first_ms: restarts.clock.unix_millis(),
         };
-        let after_ms = target.zeros_after_ms(&scraper);
-        target.series(false).unwrap();
-        started_ms > after_ms
+        let series = target.series(Some(&scraper), false).unwrap();
+        started_ms > series.scrape.last_ms.unwrap()
     };
     let first = restarts.start(&span_metrics());
     restarts.push(&first, "single-tenant", &["old"]);

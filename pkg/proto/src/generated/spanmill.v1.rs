@@ -156,8 +156,10 @@ pub struct TenantState {
     pub stream_time_ms: i64,
     #[prost(message, repeated, tag = "15")]
     pub scrapes: ::prost::alloc::vec::Vec<ScrapeMark>,
-    #[prost(bytes = "bytes", tag = "16")]
-    pub last_values: ::prost::bytes::Bytes,
+    #[prost(bytes = "vec", tag = "16")]
+    pub unscraped: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bytes = "vec", repeated, tag = "17")]
+    pub unwritten: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScrapeMark {

@@ -10,16 +10,19 @@ use crate::sample_writer::{Reader, SampleWriter};
 use crate::schema::{Column, Part, Schema};
 use crate::slots::Slot;
 use crate::table::Table;
+use crate::unscraped::{Entry, Queues};
 
 /// How the series of one slot end.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ending {
+pub(super) struct Ending<'a> {
     /// The reader for the last values; `None` if destinations have them.
     pub(super) last_values: Option<Reader>,
     /// The timestamp of the staleness markers.
     pub(super) now_ms: i64,
     /// Whether the other metrics of the slot continue.
     pub(super) only_histograms: bool,
+    /// The queues for the last values, if scrapers lack them.
+    pub(super) queues: Option<Queues<'a>>,
 }
 
 /// The series that end in one collection.
@@ -60,11 +63,14 @@ impl Endings {
     /// Writes the end of a slot's series. `None` is a broken invariant.
     pub(super) fn write(
         &self,
-        ending: Ending,
+        ending: Ending<'_>,
         table: &mut Table,
         number: u32,
         sink: &mut impl SampleSink,
     ) -> Option<()> {
+        if let Some(queues) = ending.queues {
+            ending.queue_last_values(queues, table, table.slots.get(number)?);
+        }
         if let Some(reader) = ending.last_values {
             ending.write_last_values(reader, table, number, sink)?;
         }
@@ -108,10 +114,20 @@ impl Endings {
     }
 }
 
-impl Ending {
+impl Ending<'_> {
+    fn includes(self, column: &Column) -> bool {
+        !self.only_histograms || column.is_histogram()
+    }
+
     fn columns(self, schema: &Schema) -> impl Iterator<Item = &Column> {
         let columns = schema.columns().iter();
-        columns.filter(move |column| !self.only_histograms || column.is_histogram())
+        columns.filter(move |column| self.includes(column))
+    }
+
+    fn queue_last_values(self, queues: Queues<'_>, table: &Table, slot: Slot<'_>) {
+        queues.add(Entry::LastValue, table, slot, |column, part| {
+            self.includes(column) && parts_with_values(slot, column).contains(&part)
+        });
     }
 
     fn write_last_values(

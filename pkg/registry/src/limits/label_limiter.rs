@@ -4,7 +4,7 @@
 //! its place until the last series that has it ends. The number of values that the limit replaced
 //! is estimated.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use model::{LabelSet, LabelSetBuf};
 use telemetry::Expected;
@@ -32,6 +32,8 @@ pub(crate) struct LabelLimiter {
     /// The limit. With 0 there is none, and nothing is counted.
     max: u64,
     labels: BTreeMap<String, Values>,
+    /// Whether the limit has changed since labels with too many values were last looked for.
+    has_changed: bool,
 }
 
 /// The values of one label.
@@ -39,6 +41,8 @@ pub(crate) struct LabelLimiter {
 struct Values {
     /// For each value, by hash, the number of label sets that have it.
     live: HashMap<u64, u32>,
+    /// The live values that are beyond a lower limit. Their label sets end, and must not restart.
+    evicted: HashSet<u64>,
     rejected: Rejected,
     limited: u64,
 }
@@ -52,7 +56,9 @@ impl LabelLimiter {
             // Values over the new limit will arrive again and be counted then.
             for values in self.labels.values_mut() {
                 values.rejected.clear();
+                values.evicted.clear();
             }
+            self.has_changed = true;
         }
         self.max = max;
         if max == 0 {
@@ -88,12 +94,40 @@ impl LabelLimiter {
             return false;
         };
         let hash = hash_labels(value.as_bytes());
-        if (values.live.len() as u64) < self.max || values.live.contains_key(&hash) {
+        let is_live = values.live.contains_key(&hash) && !values.evicted.contains(&hash);
+        if (values.live.len() as u64) < self.max || is_live {
             return false;
         }
         values.rejected.insert(hash);
         values.limited += 1;
         true
+    }
+
+    /// Returns the labels with more values than the limit, once after each change of it.
+    pub(crate) fn take_exceeded(&mut self) -> Vec<String> {
+        let has_changed = std::mem::take(&mut self.has_changed);
+        let labels = self.labels.iter();
+        let exceeded =
+            labels.filter(|(_, values)| has_changed && values.live.len() as u64 > self.max);
+        exceeded.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Evicts the values of a label that are beyond the limit. `ranking` starts with the most used one.
+    pub(crate) fn evict<'a>(&mut self, name: &str, ranking: impl Iterator<Item = &'a str>) {
+        if let Some(values) = self.labels.get_mut(name) {
+            let beyond = ranking.skip(usize::try_from(self.max).unwrap_or(usize::MAX));
+            values
+                .evicted
+                .extend(beyond.map(|value| hash_labels(value.as_bytes())));
+        }
+    }
+
+    /// Returns whether a label set has an evicted value.
+    pub(crate) fn is_evicted(&self, labels: LabelSet<'_>) -> bool {
+        self.labels.iter().any(|(name, values)| {
+            let is_evicted = |value: &str| values.evicted.contains(&hash_labels(value.as_bytes()));
+            !values.evicted.is_empty() && labels.get(name).is_some_and(is_evicted)
+        })
     }
 
     /// Counts the values of a new label set.
@@ -127,6 +161,7 @@ impl LabelLimiter {
                 *label_sets -= 1;
                 if *label_sets == 0 {
                     values.live.remove(&hash);
+                    values.evicted.remove(&hash);
                     is_free |= was_full;
                 }
             }

@@ -47,7 +47,15 @@ impl Histograms {
     }
 
     fn restarts(&mut self, now_ms: i64) -> bool {
-        self.histograms.restart_if_due(0, &self.native, 0, now_ms)
+        let is_due = self
+            .histograms
+            .get(0, 0)
+            .is_restart_due(&self.native, 0, now_ms);
+        if is_due {
+            self.histograms.clear_one(0, 0);
+            self.histograms.note_restart(0, 0, now_ms + 1);
+        }
+        is_due
     }
 
     fn buckets(&mut self) -> Buckets {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use model::LabelSet;
+use model::{LabelSet, LabelSetBuf};
 
 use crate::fingerprint::{hash_labels, hash_pairs};
 
@@ -26,6 +26,29 @@ impl Identity {
 
     pub(crate) fn are_same(&self, one: LabelSet<'_>, other: LabelSet<'_>) -> bool {
         one == other || self.distinctive(one).eq(self.distinctive(other))
+    }
+
+    /// Returns a label set with the external labels that it lacks.
+    pub(crate) fn final_labels<'a>(
+        &self,
+        labels: LabelSet<'_>,
+        buffer: &'a mut LabelSetBuf,
+    ) -> LabelSet<'a> {
+        buffer.clear();
+        // The last value of a name wins.
+        for (name, value) in self.external_labels.iter() {
+            buffer.push(name, value);
+        }
+        for (name, value) in labels {
+            buffer.push(name, value);
+        }
+        buffer.finish()
+    }
+
+    /// Returns whether a label set can have the final labels of a series: it lacks no external label.
+    pub(crate) fn is_final(&self, labels: LabelSet<'_>) -> bool {
+        let mut external = self.external_labels.iter();
+        external.all(|(name, value)| value.is_empty() || labels.get(name).is_some())
     }
 
     /// Returns the labels that are not among the external ones.

@@ -188,8 +188,8 @@ impl Table {
         });
     }
 
-    /// Starts the histograms of an overflow slot from 0, if it has none and there is room.
-    pub(crate) fn offer_histograms(&mut self, number: u32, limiter: &mut Limiter) {
+    /// Starts the histograms of an overflow slot from 0, if it has none and there is room. Returns whether it did.
+    pub(crate) fn offer_histograms(&mut self, number: u32, limiter: &mut Limiter) -> bool {
         let class = self.overflows.class(number);
         if let Some(class) = class.filter(|class| *class != Class::Excess)
             && self.omits_histograms(number)
@@ -201,7 +201,9 @@ impl Table {
             // observations as one sudden increase.
             slot.clear_histograms(&self.schema);
             self.claim(number, class, limiter);
+            return true;
         }
+        false
     }
 
     /// Lets an excess slot end after its last values have been collected.

@@ -1,9 +1,10 @@
 //! Eviction: a tenant above its limit keeps the label sets that are used most. See
 //! docs/internals/adr/0037-reserve-for-overflow-series.md.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use super::Tables;
+use crate::limits::LABEL_OVERFLOW;
 use crate::schema::{MetricKind, Schema, cells_at};
 use crate::slots::Slot;
 
@@ -19,9 +20,50 @@ const GAUGE_RATE: f64 = 1.0 / 15_000.0;
 
 impl Tables {
     /// Returns the label sets that have to end for the limits to hold, by table and slot.
-    ///
-    /// All label sets apply for admission again, the most used first. So the shares of services apply, too.
     pub(crate) fn select_evictions(&mut self, now_ms: i64) -> HashSet<(usize, u32)> {
+        let mut evicted = self.beyond_label_limit(now_ms);
+        evicted.extend(self.beyond_series_limit(now_ms));
+        evicted
+    }
+
+    /// Lets each label keep its most used values, and returns the label sets with other ones.
+    fn beyond_label_limit(&mut self, now_ms: i64) -> HashSet<(usize, u32)> {
+        let names = self.limiter.labels.take_exceeded();
+        let tables = self.list.iter().enumerate().filter(|(_, table)| {
+            !names.is_empty() && table.is_live() && table.schema.limits_labels()
+        });
+        let slots = tables.flat_map(|(index, table)| {
+            let slots = table.counted(0..table.slots.len());
+            slots.map(move |slot| (index, &*table.schema, slot))
+        });
+        let slots: Vec<_> = slots.collect();
+        for name in &names {
+            let mut rates: BTreeMap<&str, f64> = BTreeMap::new();
+            for (_, schema, slot) in &slots {
+                // The status is never replaced, so that failures stay distinguishable.
+                let is_limited = |value: &&str| {
+                    *value != LABEL_OVERFLOW && !schema.overflow.is_status(name, value)
+                };
+                if let Some(value) = slot.labels().get(name).filter(is_limited) {
+                    *rates.entry(value).or_default() += rate(*slot, schema, now_ms);
+                }
+            }
+            let mut ranking: Vec<_> = rates.into_iter().collect();
+            ranking.sort_by(|a, b| b.1.total_cmp(&a.1));
+            self.limiter
+                .labels
+                .evict(name, ranking.into_iter().map(|(value, _)| value));
+        }
+        let evicted = slots
+            .into_iter()
+            .filter(|(.., slot)| self.limiter.labels.is_evicted(slot.labels()));
+        evicted
+            .map(|(index, _, slot)| (index, slot.number))
+            .collect()
+    }
+
+    /// Lets all label sets apply for admission again, the most used first. So the shares of services apply, too.
+    fn beyond_series_limit(&mut self, now_ms: i64) -> HashSet<(usize, u32)> {
         if !self.limiter.is_exceeded() {
             return HashSet::new();
         }

@@ -15,10 +15,11 @@ use crate::limits::Limiter;
 use crate::schema::{Column, Part, Schema};
 use crate::slots::{Slot, SlotState};
 use crate::table::{Phase, Resolved, Table};
+use crate::update::MAX_METRICS;
 
 /// The bit in [`Table::moved`] of a slot that did not fit into the successor. It must not move when there is room
 /// later: the difference between two snapshots would take all its counts for new ones.
-const STAYS: u8 = 1 << 7;
+const STAYS: u8 = 1 << MAX_METRICS;
 
 impl Tables {
     /// Returns the retired table whose series a table with `schema` would continue.
@@ -60,6 +61,12 @@ impl Tables {
         // Retired first, so that the reserve never has to hold the shared slots of both tables.
         self.retire(index);
         let next = self.add(schema);
+        let added = self
+            .get(index)
+            .map(|table| added_parts(&table.schema, &next.schema));
+        if let Some((table, _)) = self.get_mut(next.index) {
+            table.added = added.unwrap_or_default();
+        }
         self.limiter.start_move();
         if let Some((table, limiter)) = self.get_mut(index) {
             // All label sets are removed from the limits before the first one is added again.
@@ -125,6 +132,12 @@ impl Tables {
         }
     }
 
+    /// Returns the parts of metrics that have begun with a table, if no collection has seen it yet.
+    pub(crate) fn take_added_parts(&mut self, index: usize) -> Vec<(u8, Part)> {
+        let table = self.get_mut(index);
+        table.map_or_else(Vec::new, |(table, _)| std::mem::take(&mut table.added))
+    }
+
     /// Returns the classic buckets of a table that none of its successors has, each with the bit of its metric.
     /// There can be several successors, because settings may have changed again since the last collection.
     pub(crate) fn removed_buckets(&self, index: usize) -> Vec<(u8, String)> {
@@ -147,6 +160,20 @@ impl Tables {
     }
 }
 
+/// Returns the parts of the metrics of `new` that continue none of `old`, by their bits.
+fn added_parts(old: &Schema, new: &Schema) -> Vec<(u8, Part)> {
+    let mut added = Vec::new();
+    for column in new.columns() {
+        let is_new = |part: &Part| {
+            !old.columns()
+                .iter()
+                .any(|old| old.part_continues_as(*part, column))
+        };
+        added.extend(column.parts().filter(is_new).map(|part| (column.bit, part)));
+    }
+    added
+}
+
 fn remove_from_limits(table: &Table, limiter: &mut Limiter) {
     for slot in table.counted(0..table.slots.len()) {
         limiter.move_out(table.schema.series(), table.schema.services(slot.labels()));
@@ -162,10 +189,6 @@ fn move_slot(
     now_ms: i64,
 ) -> bool {
     let old = slot.head;
-    let is_collected = old.collected != 0
-        || common
-            .natives()
-            .any(|(from, _)| slot.native(from).0.is_collected);
     let number = match old.is_overflow {
         true => next.readmit_overflow(slot.labels(), old.omits_histograms, limiter, now_ms),
         false => {
@@ -173,10 +196,8 @@ fn move_slot(
                 |limiter: &mut Limiter| next.resolve(slot.labels(), false, limiter, now_ms);
             match limiter.without_shares(resolve) {
                 Resolved::Slot(number) => number,
-                // No destination has seen this series yet, so it can be counted in the overflow series.
-                Resolved::Overflow(number) if !is_collected => number,
-                // The series ends. Its total must not be added to the overflow series, because it has
-                // been reported already.
+                // The series ends. Its total must not be added to the overflow series, because a
+                // collection or a scrape may have reported it already.
                 Resolved::Overflow(_) => return false,
             }
         }

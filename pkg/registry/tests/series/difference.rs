@@ -238,7 +238,7 @@ fn difference_has_exactly_the_spans_in_between() {
 fn overflow_series_yield_only_new_counts() {
     let [got, _] = got_and_counted(&[MaxSeries(14), A, B, B], &[B]);
     assert_eq!(got.last("calls_total{metric_overflow=true}"), Some(1.0));
-    // The replacement moves `b` to the overflow series.
+    // The replacement has no room for `b`, which ends.
     let [got, _] = got_and_counted(&[A, B, B], &[MaxSeries(14), MORE_BOUNDS, A]);
     assert_eq!(total(&got, "calls_total"), 1.0);
 }
@@ -258,12 +258,6 @@ fn difference_says_when_it_may_lack_counts() {
             "native restart",
             &[Native(1, 5), A],
             &[A, Wait(9), SLOW, Collect],
-            true,
-        ),
-        (
-            "moved to overflow",
-            &[A, B, B],
-            &[MaxSeries(14), MORE_BOUNDS, B],
             true,
         ),
     ];

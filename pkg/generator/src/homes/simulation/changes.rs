@@ -1,29 +1,30 @@
 //! A model test of changes at run time. Tenants with random settings send spans, while settings change and
-//! generators restart or crash. What a destination computes from the samples must be what was sent.
+//! generators restart, stall or crash. What a destination or a scraper computes must be what was sent.
 //!
 //! The generator is the production code, in virtual time. `PROPTEST_RNG_SEED` selects the histories, and a history
 //! that fails is shrunk.
 
 mod deployment;
 mod destination;
+mod scraper;
 mod settings;
 mod traffic;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::TenantId;
-use overrides::{LimiterType, Overrides, TenantConfig};
+use overrides::{LimiterType, Overrides, Processor, TenantConfig};
 use parking_lot::Mutex;
 use proptest::prelude::*;
 
 use self::deployment::Deployment;
 use self::destination::{Destination, Quantity, Recorder};
+use self::scraper::Prometheus;
 use self::settings::{Change, Document};
 use self::traffic::{Burst, Truth};
+use crate::Dependencies;
 use crate::collection::Outlet;
-use crate::{Dependencies, Scraper};
 
 const TENANTS: usize = 2;
 
@@ -32,6 +33,12 @@ const TWO_COLLECTIONS_MS: u64 = 2 * settings::LONGEST_INTERVAL_MS + 1_000;
 
 /// A time after which all series have ended and their tenant is retired, in milliseconds.
 const IDLE_MS: u64 = settings::LONGEST_STALE_MS + 2 * TWO_COLLECTIONS_MS;
+
+/// The longest time without a scrape in a history that has a scraper, in milliseconds.
+const SCRAPE_INTERVAL_MS: u64 = 60_000;
+
+/// A time after a stall in which a cluster has its homes again, in milliseconds.
+const TAKEOVER_MS: u64 = 5_000;
 
 /// A step of a history.
 #[derive(Clone, Debug)]
@@ -50,7 +57,7 @@ enum Event {
     Undo {
         tenant: usize,
     },
-    /// A scraper reaches a single process through one of two addresses.
+    /// A scraper comes through one of two addresses, if the history has one.
     Scrape {
         tenant: usize,
         address: bool,
@@ -63,6 +70,15 @@ enum Event {
     },
     Crash {
         node: usize,
+    },
+    Stall {
+        node: usize,
+        are_two: bool,
+        millis: u64,
+    },
+    /// An outage of the destination begins or ends.
+    Outage {
+        is_down: bool,
     },
     /// A single process stops, and starts as a generator of a new cluster.
     FormCluster,
@@ -80,10 +96,14 @@ struct Run {
     surroundings: Surroundings,
     deployment: Deployment,
     tenants: Vec<Tenant>,
-    scraped: Destination,
-    /// The last scrape of each tenant from each address, as the present process knows it.
-    visits: HashMap<(usize, bool), i64>,
-    /// Whether a generator of a cluster has crashed. Between its copy and its samples, that loses a collection.
+    prometheus: Option<Prometheus>,
+    /// The time until which the last stall may delay collections.
+    disturbed_ms: u64,
+    /// Whether a cluster has had a crash or a stall. Only then may it report losses, or write samples too late.
+    has_had_fault: bool,
+    /// The losses and rejections that have been reported so far.
+    reports: [u64; 3],
+    /// Whether a crash or a reported drop may have cost a collection, with its zeros and staleness markers.
     may_lack_samples: bool,
 }
 
@@ -92,6 +112,7 @@ struct Tenant {
     /// Its settings, and those before each change.
     documents: Vec<Document>,
     changed_ms: u64,
+    scraped_ms: u64,
     truth: Truth,
 }
 
@@ -113,7 +134,7 @@ impl Surroundings {
 }
 
 impl Run {
-    fn new(is_cluster: bool) -> Self {
+    fn new(is_cluster: bool, has_scraper: bool) -> Self {
         let surroundings = Surroundings {
             overrides: Overrides::fixed(TenantConfig::default()),
             destination: Arc::default(),
@@ -122,14 +143,17 @@ impl Run {
             id: TenantId::parse(&format!("tenant-{number}")).unwrap(),
             documents: vec![Document::default()],
             changed_ms: 0,
+            scraped_ms: 0,
             truth: Truth::default(),
         });
         let mut run = Self {
             deployment: Deployment::start(is_cluster, &surroundings),
             surroundings,
             tenants: tenants.collect(),
-            scraped: Destination::default(),
-            visits: HashMap::new(),
+            prometheus: has_scraper.then(Prometheus::default),
+            disturbed_ms: 0,
+            has_had_fault: false,
+            reports: [0; 3],
             may_lack_samples: false,
         };
         (0..TENANTS).for_each(|tenant| run.apply_settings(tenant));
@@ -143,12 +167,14 @@ impl Run {
                 node,
                 burst,
             } => {
-                let (tenant, deployment) = (&mut self.tenants[tenant], &self.deployment);
+                let (number, deployment) = (tenant, &self.deployment);
+                let (tenant, generators) = (&mut self.tenants[number], deployment.generators());
                 let config = self.surroundings.overrides.for_tenant(&tenant.id);
-                let generator = deployment.generator(node);
+                let generator = &generators[node % generators.len()];
                 let push = burst.push(&tenant.id, generator.dependencies().clock.unix_nanos());
                 generator.tenants.push(&push).unwrap().unwrap();
                 tenant.truth.add(burst, &config, deployment.now_ms());
+                self.introduce_scraper(number);
             }
             Event::Change { tenant, change } => {
                 let documents = &mut self.tenants[tenant].documents;
@@ -160,28 +186,53 @@ impl Run {
                 documents.truncate(documents.len().max(2) - 1);
                 self.apply_settings(tenant);
             }
-            Event::Scrape { tenant, address } => self.scrape(tenant, address),
+            Event::Scrape { tenant, address } => _ = self.scrape(tenant, address),
             Event::Wait { millis } => self.deployment.wait(millis),
             Event::Restart { node } => {
                 self.deployment.restart(node);
-                self.visits.clear();
+                self.prometheus.iter_mut().for_each(|it| it.visits.clear());
             }
-            Event::FormCluster => self.deployment.form_cluster(),
+            Event::Stall {
+                node,
+                are_two,
+                millis,
+            } => {
+                self.disturbed_ms =
+                    self.deployment.now_ms().max(self.disturbed_ms) + millis + TAKEOVER_MS;
+                self.has_had_fault |= self.deployment.is_cluster();
+                self.deployment.stall(node, are_two, millis);
+            }
+            Event::Outage { is_down } => self.surroundings.destination.lock().set_down(is_down),
+            Event::FormCluster => {
+                // Only a home hands its spool over.
+                self.play(&Event::Outage { is_down: false });
+                self.deployment.form_cluster();
+            }
             Event::Crash { node } => {
                 let unsafe_ms = self.deployment.now_ms().saturating_sub(TWO_COLLECTIONS_MS);
+                let is_disturbed = self.disturbed_ms > unsafe_ms;
                 for tenant in &mut self.tenants {
-                    tenant.truth.may_lose_since(unsafe_ms);
+                    tenant
+                        .truth
+                        .may_lose_since(if is_disturbed { 0 } else { unsafe_ms });
+                }
+                if self.deployment.is_cluster() {
+                    // The destination would reject the spool of a failed home after the samples of its successor.
+                    self.play(&Event::Outage { is_down: false });
+                    (self.may_lack_samples, self.has_had_fault) = (true, true);
                 }
                 self.deployment.crash(node);
-                self.visits.clear();
-                self.may_lack_samples |= self.deployment.is_cluster();
+                self.prometheus.iter_mut().for_each(|it| it.visits.clear());
+            }
+        }
+        for number in 0..TENANTS {
+            if self.tenants[number].scraped_ms + SCRAPE_INTERVAL_MS < self.deployment.now_ms() {
+                self.scrape(number, false);
             }
         }
     }
 
     fn apply_settings(&mut self, tenant: usize) {
-        // A home rejects the counts that a helper has for metrics which are gone, and reports that.
-        self.deployment.await_increments();
         let tenant = &mut self.tenants[tenant];
         let document = tenant.documents.last().unwrap().json();
         let overrides = &self.surroundings.overrides;
@@ -192,39 +243,59 @@ impl Run {
             .note_settings(&overrides.for_tenant(&tenant.id));
     }
 
-    fn scrape(&mut self, number: usize, address: bool) {
-        let (generator, tenant) = (self.deployment.generator(0), &self.tenants[number].id);
-        // A scrape in a cluster blocks until a quorum answers, which needs real time.
-        let target = generator.scrape_target(tenant);
-        let Some(target) = target.filter(|_| generator.homes().is_none()) else {
-            return;
-        };
-        let now_ms = generator.dependencies().clock.unix_millis();
-        let scraper = Scraper {
-            group: Vec::new(),
-            last_ms: self.visits.insert((number, address), now_ms).unwrap_or(0),
-            first_ms: 0,
-        };
-        let last_ms = Some(target.zeros_after_ms(&scraper));
-        let (registry, now_ms) = target.series(false).unwrap();
-        let scrape = registry::Scrape {
-            now_ms,
-            takes_exemplars: false,
-            last_ms,
-        };
-        let external_labels = target.external_labels();
-        let mut sink = self.scraped.sink(tenant, &external_labels);
-        for family in registry.families(now_ms) {
-            registry.scrape(&family, scrape, &mut sink, |_| true);
+    /// Returns whether a scraper has got the tenant's series.
+    fn scrape(&mut self, number: usize, address: bool) -> bool {
+        let (tenant, deployment) = (&mut self.tenants[number], &mut self.deployment);
+        let prometheus = self.prometheus.as_mut();
+        let has_series = prometheus.is_some_and(|it| it.scrape(deployment, &tenant.id, address));
+        if has_series {
+            tenant.scraped_ms = deployment.now_ms();
         }
-        self.deployment.wait(100);
+        has_series
+    }
+
+    /// Scrapes a tenant that is new. Before its first scrape, it cannot know that it has to keep last values.
+    fn introduce_scraper(&mut self, number: usize) {
+        let id = self.tenants[number].id.clone();
+        let config = self.surroundings.overrides.for_tenant(&id);
+        let has_series = config.processors.iter().any(Processor::makes_series);
+        let deadline_ms = self.deployment.now_ms().max(self.disturbed_ms) + TAKEOVER_MS;
+        while self.prometheus.is_some()
+            && has_series
+            && self.deployment.now_ms() < deadline_ms
+            && !scraper::state_of(&self.deployment, &id).0
+            && !self.scrape(number, false)
+        {
+            self.deployment.wait(100);
+        }
+    }
+
+    /// Allows for the losses that generators or the destination have reported since the last call.
+    fn note_reports(&mut self) -> Result<(), TestCaseError> {
+        let destination = self.surroundings.destination.lock();
+        let (lost, rejected_increments) = self.deployment.reports();
+        if !self.has_had_fault {
+            prop_assert_eq!((lost, destination.rejected.first()), (0, None));
+        }
+        let reports = [lost, destination.rejected.len() as u64, rejected_increments];
+        if std::mem::replace(&mut self.reports, reports) != reports {
+            self.may_lack_samples |= reports[0] + reports[1] > 0;
+            self.tenants
+                .iter_mut()
+                .for_each(|it| it.truth.may_lose_since(0));
+        }
+        Ok(())
     }
 
     /// Checks that tenants whose settings have been the same for two collections are within their limits.
     fn check_limits(&self) -> Result<(), TestCaseError> {
         let destination = self.surroundings.destination.lock();
-        let is_settled =
-            |tenant: &&Tenant| tenant.changed_ms + TWO_COLLECTIONS_MS < self.deployment.now_ms();
+        if self.may_lack_samples || destination.is_down() {
+            return Ok(());
+        }
+        let is_settled = |tenant: &&Tenant| {
+            tenant.changed_ms.max(self.disturbed_ms) + TWO_COLLECTIONS_MS < self.deployment.now_ms()
+        };
         for tenant in self.tenants.iter().filter(is_settled) {
             let config = self.surroundings.overrides.for_tenant(&tenant.id);
             let (series, label_sets) = destination.active(&tenant.id);
@@ -233,20 +304,35 @@ impl Run {
                 LimiterType::Entity => (label_sets, config.registry.max_active_entities),
             };
             prop_assert!(
-                limit == 0 || active <= limit || self.may_lack_samples,
+                limit == 0 || active <= limit,
                 "{active} are active, at a limit of {limit}"
             );
+            let mut names = destination.active_values(&tenant.id, "span_name");
+            names.remove(registry::LABEL_OVERFLOW);
+            let limit = config.registry.max_cardinality_per_label;
+            prop_assert!(limit == 0 || names.len() as u64 <= limit, "{names:?}");
         }
         Ok(())
     }
 
     /// Lets all series end, and compares them with the spans.
     fn check_totals(&mut self) -> Result<(), TestCaseError> {
-        self.deployment.wait(TWO_COLLECTIONS_MS + 200);
+        self.play(&Event::Outage { is_down: false });
+        let delay_ms = self.disturbed_ms.saturating_sub(self.deployment.now_ms());
+        self.deployment.wait(delay_ms + TWO_COLLECTIONS_MS + 200);
+        self.note_reports()?;
         self.check_limits()?;
         self.deployment.wait(IDLE_MS);
+        for number in 0..TENANTS {
+            let mut scrapes = 0;
+            while scraper::state_of(&self.deployment, &self.tenants[number].id).1 {
+                scrapes += 1;
+                prop_assert!(scrapes < 200, "last values wait for a scraper for ever");
+                self.scrape(number, false);
+            }
+        }
+        self.note_reports()?;
         let destination = self.surroundings.destination.lock();
-        prop_assert_eq!(destination.rejected.first(), None);
         for Tenant { id, truth, .. } in &self.tenants {
             prop_assert_eq!(destination.fall(id), None);
             if !self.may_lack_samples {
@@ -258,14 +344,18 @@ impl Run {
                     (destination.increase(id, quantity), truth.expected(quantity));
                 prop_assert!(
                     expected.contains(&increase),
-                    "{quantity:?}: {increase} instead of {expected:?}"
+                    "{quantity:?}: {increase} instead of {expected:?}{}",
+                    destination.describe(id, quantity)
                 );
-                let scraped = self.scraped.increase(id, quantity);
-                // With a limit, a label set can move to an overflow series after a scrape has shown it.
-                prop_assert!(
-                    scraped <= *expected.end() || truth.has_limit,
-                    "{quantity:?}: {scraped} are scraped of {expected:?}"
-                );
+                if let Some(Prometheus { stored, .. }) = &self.prometheus {
+                    let scraped = stored.increase(id, quantity);
+                    prop_assert_eq!(stored.rejected.first(), None);
+                    prop_assert!(
+                        expected.contains(&scraped),
+                        "{quantity:?}: {scraped} are scraped of {expected:?}{}",
+                        stored.describe(id, quantity)
+                    );
+                }
             }
         }
         Ok(())
@@ -279,19 +369,22 @@ fn histories() -> impl Strategy<Value = Vec<Event>> {
         24 => send.prop_map(|(tenant, node, burst)| Event::Send { tenant, node, burst }),
         16 => (tenant.clone(), Change::any()).prop_map(|(tenant, change)| Event::Change { tenant, change }),
         5 => tenant.clone().prop_map(|tenant| Event::Undo { tenant }),
-        6 => (tenant, any::<bool>()).prop_map(|(tenant, address)| Event::Scrape { tenant, address }),
+        8 => (tenant, any::<bool>()).prop_map(|(tenant, address)| Event::Scrape { tenant, address }),
         12 => (1..40_u64).prop_map(|tenths| Event::Wait { millis: 100 * tenths }),
         1 => prop_oneof![3 => Just(Event::Wait { millis: IDLE_MS }), 1 => Just(Event::FormCluster)],
         3 => node.clone().prop_map(|node| Event::Restart { node }),
+        2 => any::<bool>().prop_map(|is_down| Event::Outage { is_down }),
+        2 => (node.clone(), any::<bool>(), 1..40_u64).prop_map(|(node, are_two, tenths)| Event::Stall { node, are_two, millis: 100 * tenths }),
         1 => node.prop_map(|node| Event::Crash { node }),
     ];
     prop::collection::vec(event, 1..80)
 }
 
-fn check(is_cluster: bool, history: &[Event]) -> Result<(), TestCaseError> {
-    let mut run = Run::new(is_cluster);
+fn check(is_cluster: bool, has_scraper: bool, history: &[Event]) -> Result<(), TestCaseError> {
+    let mut run = Run::new(is_cluster, has_scraper);
     for event in history {
         run.play(event);
+        run.note_reports()?;
         run.check_limits()?;
     }
     run.check_totals()
@@ -303,13 +396,13 @@ proptest! {
     /// forall histories of a single process: each life of a series starts at 0 and shows its last value, so
     /// `increase()` gives what was sent, and lowered limits apply.
     #[test]
-    fn counts_of_a_single_process_are_right_whatever_changes(history in histories()) {
-        check(false, &history)?;
+    fn counts_of_a_single_process_are_right_whatever_changes(has_scraper in any::<bool>(), history in histories()) {
+        check(false, has_scraper, &history)?;
     }
 
     /// forall histories of a cluster: the same holds.
     #[test]
-    fn counts_of_a_cluster_are_right_whatever_changes(history in histories()) {
-        check(true, &history)?;
+    fn counts_of_a_cluster_are_right_whatever_changes(has_scraper in any::<bool>(), history in histories()) {
+        check(true, has_scraper, &history)?;
     }
 }

@@ -44,6 +44,19 @@ pub(super) struct Options {
     pub(super) pin: &'static str,
 }
 
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            bug: None,
+            series_limit: 0,
+            has_scraper: false,
+            has_topic: false,
+            zones: 1,
+            pin: "",
+        }
+    }
+}
+
 impl Options {
     pub(super) fn zone(self, number: usize) -> usize {
         number % self.zones

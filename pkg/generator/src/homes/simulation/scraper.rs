@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::mpsc::{self, TryRecvError};
 
-use bytes::Bytes;
 use model::{Exemplar, HistogramSample, LabelSet, Point, SampleSink, Series};
 use registry::{Registry, Scrape};
 
 use super::Bug;
 use super::cluster::Cluster;
+use crate::collection::SafeState;
 use crate::tenants::instance::Instance;
 
 const INTERVAL_MS: u64 = 700;
@@ -26,7 +26,7 @@ pub(super) struct Scraper {
 #[derive(Debug)]
 struct Pending {
     home: Arc<Instance>,
-    series: mpsc::Receiver<Bytes>,
+    series: mpsc::Receiver<SafeState>,
 }
 
 /// The sum of all samples.
@@ -37,8 +37,8 @@ impl Cluster {
     pub(super) fn scrape(&mut self) {
         if let Some(pending) = self.scraper.pending.take() {
             match pending.series.try_recv() {
-                Ok(snapshot) => {
-                    let registry = pending.home.role().registry_of(&snapshot).unwrap();
+                Ok(safe) => {
+                    let registry = pending.home.role().registry_of(&safe.state).unwrap();
                     self.scraper.read(&registry, &pending.home, self.now_ms);
                 }
                 Err(TryRecvError::Empty) => self.scraper.pending = Some(pending),

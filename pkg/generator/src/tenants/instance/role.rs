@@ -11,7 +11,7 @@ use registry::{Limits, Registry, RestoreError, Snapshot, SnapshotHeader};
 use telemetry::Expected as _;
 
 use super::state::Purpose;
-use super::{Instance, helper_limits, limits, restore_series};
+use super::{Instance, helper_limits, limits, restore_series, saved_labels};
 use crate::processors::labels::INSTANCE_LABEL;
 use crate::push::aggregator::external_labels;
 use crate::push::span_ledger::Ledger;
@@ -99,8 +99,14 @@ impl Role<'_> {
     }
 
     /// Makes a helper the home. It continues a state if there is one, and adds its own increments. All its
-    /// samples follow `after_ms`.
-    pub(crate) fn become_home(self, state: Option<(Restored, &TenantState)>, after_ms: i64) {
+    /// samples follow `after_ms`, except for those that the former home has left, from `inherited_ms` on. Returns
+    /// the number of series whose increments were rejected.
+    pub(crate) fn become_home(
+        self,
+        state: Option<(Restored, &TenantState)>,
+        after_ms: i64,
+        inherited_ms: i64,
+    ) -> u64 {
         let (instance, collector) = (self.0, &self.0.collector);
         let (_serial, _updating) = (instance.serial.lock(), instance.updating.write());
         let (increments, limits) = (instance.registry(), limits(&instance.config()));
@@ -123,10 +129,11 @@ impl Role<'_> {
         if !instance.stream_clock().is_on() {
             collector.start_series_after(now_ms - 1);
         }
-        self.add_registry(&increments);
+        let rejected = self.add_registry(&increments);
         if let Some(writer) = &collector.writer {
-            writer.take_over(collector.last_sample_ms() + 1);
+            writer.take_over(inherited_ms.min(collector.last_sample_ms() + 1));
         }
+        rejected
     }
 
     /// Continues with the empty registry of a helper.
@@ -168,12 +175,14 @@ impl Role<'_> {
     /// # Errors
     ///
     /// [`RestoreError`].
-    pub(crate) fn registry_of(self, snapshot: &[u8]) -> Result<Arc<Registry>, RestoreError> {
+    pub(crate) fn registry_of(self, state: &TenantState) -> Result<Arc<Registry>, RestoreError> {
         // With the tenant's limits, postponed buckets stay postponed.
         let (registry, _) =
-            Registry::restore(limits(&self.0.config()), 1, self.open(snapshot)?, 0)?;
-        // It gets no spans, so it needs no index by final labels.
-        registry.init_external_labels(&[]);
+            Registry::restore(limits(&self.0.config()), 1, self.open(&state.registry)?, 0)?;
+        registry.restore_unscraped(&state.unscraped)?;
+        // It gets no spans, so only last values need the index by final labels.
+        let labels = saved_labels(state).filter(|_| !state.unscraped.is_empty());
+        registry.init_external_labels(&labels.unwrap_or_default());
         // The settings give the tables their help texts.
         let now_ms = self.0.clock.unix_millis();
         Ok(self.0.aggregator().with_registry(registry, now_ms).registry)

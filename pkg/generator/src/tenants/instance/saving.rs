@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
-use bytes::Bytes;
 use model::ClockState;
 use proto::cluster::SavedHome;
 use registry::Counts;
@@ -17,7 +16,7 @@ use telemetry::{LogThrottle, error_chain};
 
 use super::state::{Cut, Purpose};
 use super::{CollectionKind, Instance};
-use crate::collection::Round;
+use crate::collection::{Round, SafeState};
 use crate::state::directory::{SaveError, StateDir, StateFile, TenantDir};
 use crate::tenants::Tenants;
 
@@ -81,26 +80,24 @@ impl Instance {
     pub(crate) fn run_round(
         &self,
         kind: Option<CollectionKind>,
-        scrape: Option<SyncSender<Bytes>>,
+        scrape: Option<SyncSender<SafeState>>,
         tenants: &Tenants,
     ) {
         let files = &mut *self.files.lock();
         let kind = kind.filter(|_| !files.is_closed);
         let before = self.fingerprint();
         let mut round = Round::begin(self, kind, scrape.into_iter().collect());
-        let after = self.fingerprint();
+        let (after, is_collection) = (self.fingerprint(), round.is_collection());
         let has_changed = files.saved != Some(after)
-            || kind.is_some()
+            || is_collection
                 && (files.collected != Some(after)
                     || round.ended() > 0
                     || self.positions.lock().has_unsaved());
         if has_changed || round.has_scrapes() {
             let cut = self.cut(Purpose::File);
             // A reboot can make the file useless, so records are committed only with their samples.
-            let positions = kind
-                .map(|_| cut.state.positions.clone())
-                .unwrap_or_default();
-            round.note_state(&cut.state.registry, positions);
+            let positions = is_collection.then(|| cut.state.positions.clone());
+            round.note_state(&cut.state, positions.unwrap_or_default());
             // Compared again, because the cut may have a later push.
             let needs_file = has_changed || self.fingerprint() != after;
             // The round is dropped if an older state could still be restored, because counters would then fall.
@@ -110,7 +107,7 @@ impl Instance {
             {
                 return;
             }
-            if kind.is_some() {
+            if is_collection {
                 // Not `after`: a push during the collection may have added a series whose zero sample is still to come.
                 files.collected = Some(before);
             }
@@ -159,11 +156,10 @@ impl Instance {
         let tenant = self.aggregator().identity.tenant.clone();
         let (directory, metrics) = (state_dir.of(&tenant), self.metrics.of_process());
         let has_ended = files.is_closed && !self.is_saved_at_stop();
-        let has_spans = cut.label_sets > 0
-            || !cut.state.last_values.is_empty()
-            || fingerprint.waiting_items > 0;
-        // Positions are saved even without series, or repeated records would count again.
-        let written = if has_spans && !has_ended || !cut.state.positions.is_empty() {
+        let has_spans = cut.label_sets > 0 || fingerprint.waiting_items > 0;
+        // These outlast the series: repeated records must not count again, and scrapers still need the last values.
+        let has_rest = !cut.state.positions.is_empty() || !cut.state.unscraped.is_empty();
+        let written = if has_spans && !has_ended || has_rest {
             let saved = SavedHome {
                 tenant: tenant.to_string(),
                 state: Some(cut.state),

@@ -90,7 +90,6 @@ impl Instance {
         let stream_time_ms = self.stream_clock().export();
         resume_updates();
 
-        let last_values = series.last_values(&header).into();
         let mut registry = Vec::new();
         // Writing to memory cannot fail.
         let stats = series.save(&header, &mut registry).ok().expected();
@@ -102,7 +101,7 @@ impl Instance {
             .unzip();
         let mut state = TenantState {
             registry: registry.into(),
-            last_values,
+            unscraped: aggregator.registry.save_unscraped(&header),
             pushes: pushes.unwrap_or_default().into(),
             labels: Some(ExternalLabels { names, values }),
             scrapes: self.scrape_marks.export(),
@@ -133,7 +132,8 @@ impl Instance {
         self.waiting_spans().add_image(&state.edges);
         self.activity
             .import(&state.activity, self.aggregator().series(), self.now_ms());
-        self.scrape_marks.import(&state.scrapes);
+        self.scrape_marks
+            .import(&state.scrapes, self.clock.unix_millis());
         if let Some(deduplicator) = &self.deduplicator {
             deduplicator.import(&state.pushes, self.clock.unix_nanos());
         }
@@ -166,12 +166,18 @@ pub(crate) fn restore_series(
     now_ms: i64,
 ) -> Result<(Registry, SnapshotStats), RestoreError> {
     let pause_ms = pause_ms(snapshot.header(), state.stream_time_ms, config, now_ms);
-    let snapshot = snapshot.with_last_values(&state.last_values);
     let (registry, stats) = Registry::restore(limits(config), max_lanes, snapshot, pause_ms)?;
-    if let Some(ExternalLabels { names, values }) = state.labels.clone() {
-        registry.init_external_labels(&names.into_iter().zip(values).collect::<Vec<_>>());
+    if let Some(labels) = saved_labels(state) {
+        registry.init_external_labels(&labels);
     }
+    registry.restore_unscraped(&state.unscraped)?;
     Ok((registry, stats))
+}
+
+/// Returns the external labels of a state's series; `None` if it does not say.
+pub(crate) fn saved_labels(state: &TenantState) -> Option<Vec<(String, String)>> {
+    let ExternalLabels { names, values } = state.labels.clone()?;
+    Some(names.into_iter().zip(values).collect())
 }
 
 #[cfg(test)]

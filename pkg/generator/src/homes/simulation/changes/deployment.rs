@@ -16,9 +16,6 @@ use crate::{Dependencies, Generator};
 /// The wall clock of a single process at the start, in milliseconds since the Unix epoch.
 const BEGIN_MS: u64 = 1_700_000_000_000;
 
-/// A time in which the home gets the counts of all helpers, in milliseconds.
-const INCREMENTS_MS: u64 = 2_000;
-
 /// A time in which a cluster recovers from the start or the crash of a generator, in milliseconds.
 const RECOVERY_MS: u64 = 5_000;
 
@@ -28,6 +25,8 @@ pub(super) struct Deployment {
     /// The schedule of each running generator, by its number.
     schedules: HashMap<usize, Schedule>,
     directory: TempDir,
+    /// The time at which stalled generators continue.
+    stalls_until_ms: u64,
 }
 
 enum Generators {
@@ -49,6 +48,7 @@ impl Deployment {
             surroundings: surroundings.clone(),
             schedules: HashMap::new(),
             directory,
+            stalls_until_ms: 0,
         }
     }
 
@@ -64,14 +64,56 @@ impl Deployment {
         }
     }
 
-    pub(super) fn generator(&self, node: usize) -> Generator {
+    /// Returns the monotonic time.
+    pub(super) fn now(&self) -> Instant {
         match &self.generators {
-            Generators::Single { generator, .. } => generator.clone(),
+            Generators::Single { .. } => Instant::now(),
+            Generators::Cluster(cluster) => cluster.now(),
+        }
+    }
+
+    /// Returns the generators that take requests. There is at least one.
+    pub(super) fn generators(&self) -> Vec<Generator> {
+        match &self.generators {
+            Generators::Single { generator, .. } => vec![generator.clone()],
             Generators::Cluster(cluster) => {
-                let homes = cluster.nodes[GENERATORS.start + node].accepting();
-                Generator::with_homes(homes.unwrap().clone())
+                let homes = cluster.nodes.iter().filter_map(|node| node.accepting());
+                homes.cloned().map(Generator::with_homes).collect()
             }
         }
+    }
+
+    /// Returns how often generators have reported lost spans or samples, and how often rejected increments.
+    pub(super) fn reports(&self) -> (u64, u64) {
+        let Generators::Cluster(cluster) = &self.generators else {
+            return (0, 0);
+        };
+        let metrics = cluster.nodes.iter().map(|node| &node.metrics);
+        metrics.fold((0, 0), |(lost, rejected), it| {
+            let of_node = it.spans_lost.get() + it.dropped_collections.get();
+            (lost + of_node, rejected + it.series_rejected.get())
+        })
+    }
+
+    /// Lets one or two generators of a cluster stand still while the history continues, or the single process.
+    pub(super) fn stall(&mut self, first: usize, are_two: bool, millis: u64) {
+        self.end_stall();
+        self.stalls_until_ms = self.now_ms() + millis;
+        match &mut self.generators {
+            Generators::Single { now_ms, .. } => {
+                *now_ms += millis;
+                self.wait(TICK_MS);
+            }
+            Generators::Cluster(cluster) => {
+                for node in (first..).take(1 + usize::from(are_two)) {
+                    cluster.nodes[GENERATORS.start + node % 3].is_frozen = true;
+                }
+            }
+        }
+    }
+
+    fn end_stall(&mut self) {
+        self.wait(self.stalls_until_ms.saturating_sub(self.now_ms()));
     }
 
     pub(super) fn wait(&mut self, millis: u64) {
@@ -91,10 +133,31 @@ impl Deployment {
                 }
                 Generators::Cluster(cluster) => {
                     cluster.wait(TICK_MS);
+                    if cluster.now_ms >= self.stalls_until_ms {
+                        cluster.nodes.iter_mut().for_each(|it| it.is_frozen = false);
+                    }
                     for node in &cluster.nodes {
                         let process = node.running().filter(|it| it.closed_ms.is_none());
-                        if let Some(homes) = process.and_then(|it| it.homes.clone()) {
-                            round(node.number, &Generator::with_homes(homes), cluster.now());
+                        let Some((process, homes)) =
+                            process.and_then(|it| Some((it, it.homes.clone()?)))
+                        else {
+                            continue;
+                        };
+                        let generator = Generator::with_homes(homes.clone());
+                        round(node.number, &generator, cluster.now());
+                        for tenant in generator
+                            .tenants()
+                            .iter()
+                            .filter(|_| process.leaving_ms.is_some())
+                        {
+                            if let Some(next) = homes.successor_of(tenant, cluster.now()) {
+                                let destination = &mut self.surroundings.destination.lock();
+                                destination.hand_over(
+                                    tenant,
+                                    node.number,
+                                    next.token_seed as usize,
+                                );
+                            }
                         }
                     }
                 }
@@ -102,14 +165,8 @@ impl Deployment {
         }
     }
 
-    /// Waits until the homes have all counts.
-    pub(super) fn await_increments(&mut self) {
-        if self.is_cluster() {
-            self.wait(INCREMENTS_MS);
-        }
-    }
-
     pub(super) fn restart(&mut self, node: usize) {
+        self.end_stall();
         let number = GENERATORS.start + node;
         match &mut self.generators {
             Generators::Single { generator, .. } => {
@@ -135,6 +192,7 @@ impl Deployment {
     }
 
     pub(super) fn crash(&mut self, node: usize) {
+        self.end_stall();
         let number = GENERATORS.start + node;
         if let Generators::Cluster(cluster) = &mut self.generators {
             cluster.nodes[number].process = None;
@@ -160,15 +218,7 @@ impl Deployment {
 }
 
 fn start_cluster(surroundings: &Surroundings, directory: &TempDir, now_ms: u64) -> Generators {
-    let options = Options {
-        bug: None,
-        series_limit: 0,
-        has_scraper: false,
-        has_topic: false,
-        zones: 1,
-        pin: "",
-    };
-    let mut cluster = Cluster::new(0, options, directory.path());
+    let mut cluster = Cluster::new(0, Options::default(), directory.path());
     cluster.now_ms = now_ms;
     for number in GENERATORS.take(3) {
         cluster.nodes[number].surroundings = Some(surroundings.clone());

@@ -1,6 +1,6 @@
 //! A model of Prometheus: it stores samples by their final labels, and computes increases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::{
@@ -36,6 +36,10 @@ pub(super) struct Destination {
     rows: BTreeMap<TenantId, BTreeMap<Labels, Row>>,
     /// The time of each tenant's latest sample in the spool of each node.
     newest_ms: BTreeMap<(usize, TenantId), i64>,
+    /// Whether it takes no samples.
+    is_down: bool,
+    /// The samples that wait meanwhile, each with the node in whose spool they are.
+    spooled: Vec<(usize, TenantId, HeldSamples)>,
     /// The samples that came out of order, or for a time that had one.
     pub(super) rejected: Vec<String>,
 }
@@ -48,7 +52,7 @@ struct Samples {
     points: Vec<Point>,
 }
 
-/// The outlet of a generator whose samples arrive at once.
+/// The outlet of a generator whose samples arrive at once, or at the end of an outage.
 #[derive(Debug)]
 pub(super) struct Recorder {
     pub(super) destination: Arc<Mutex<Destination>>,
@@ -62,7 +66,6 @@ pub(super) struct Sink<'a> {
     /// The present label set. It is not in `rows` meanwhile.
     row: Option<(Labels, Row)>,
     kind: MetricType,
-    newest_ms: i64,
 }
 
 impl Quantity {
@@ -102,8 +105,43 @@ impl Destination {
             external_labels,
             row: None,
             kind: MetricType::Unknown,
-            newest_ms: 0,
         }
+    }
+
+    pub(super) fn is_down(&self) -> bool {
+        self.is_down
+    }
+
+    /// Begins or ends an outage. After one, the spools are sent one after the other, whichever has the older samples.
+    pub(super) fn set_down(&mut self, is_down: bool) {
+        self.is_down = is_down;
+        if !is_down {
+            self.spooled.sort_by_key(|(node, ..)| *node);
+            for (_, tenant, samples) in std::mem::take(&mut self.spooled) {
+                samples.replay(&mut self.sink(&tenant, &samples.external_labels));
+            }
+        }
+    }
+
+    /// Moves the samples of a tenant from one spool to the end of another.
+    pub(super) fn hand_over(&mut self, tenant: &TenantId, from: usize, to: usize) {
+        let moved = self
+            .spooled
+            .extract_if(.., |it| it.0 == from && it.1 == *tenant);
+        let moved: Vec<_> = moved
+            .map(|(_, tenant, samples)| (to, tenant, samples))
+            .collect();
+        self.spooled.extend(moved);
+    }
+
+    /// Returns the values of a label in the counters of calls that have no staleness marker.
+    pub(super) fn active_values(&self, tenant: &TenantId, label: &str) -> BTreeSet<&str> {
+        let calls = self.of(tenant).filter(|(labels, name, samples)| {
+            samples.is_active() && Quantity::Calls.selects(labels, name, samples)
+        });
+        calls
+            .filter_map(|(labels, ..)| Some(labels.get(label)?.as_str()))
+            .collect()
     }
 
     /// Returns `increase()` over all time, without extrapolation.
@@ -115,6 +153,18 @@ impl Destination {
         steps
             .map(|(before, next)| if next < before { next } else { next - before })
             .sum()
+    }
+
+    /// Describes the series of a quantity, for the message of a failure.
+    pub(super) fn describe(&self, tenant: &TenantId, quantity: Quantity) -> String {
+        let selected = self
+            .of(tenant)
+            .filter(|(labels, name, samples)| quantity.selects(labels, name, samples));
+        let lines = selected.map(|(labels, name, samples)| {
+            let values: Vec<_> = samples.points.iter().map(|point| point.value).collect();
+            format!("\n{name} {:?} {values:?}", labels.values())
+        });
+        lines.collect()
     }
 
     /// Returns the number of series without a staleness marker, and that of their label sets.
@@ -189,21 +239,26 @@ impl Samples {
 }
 
 impl Outlet for Recorder {
-    fn append(&self, tenant: &TenantId, _: &Instance, samples: &HeldSamples) {
+    fn append(&self, tenant: &TenantId, instance: &Instance, samples: &HeldSamples) {
         let destination = &mut *self.destination.lock();
-        let mut sink = destination.sink(tenant, &samples.external_labels);
-        samples.replay(&mut sink);
-        let appended_ms = sink.newest_ms;
-        drop(sink);
-        let newest_ms = destination
+        let key = (self.node, tenant.clone());
+        destination
             .newest_ms
-            .entry((self.node, tenant.clone()))
-            .or_default();
-        *newest_ms = appended_ms.max(*newest_ms);
+            .insert(key, instance.collector.last_sample_ms());
+        if destination.is_down {
+            let (copy, _) = HeldSamples::decode(&samples.encode()).unwrap();
+            destination.spooled.push((self.node, tenant.clone(), copy));
+        } else {
+            samples.replay(&mut destination.sink(tenant, &samples.external_labels));
+        }
     }
 
-    fn is_delivered(&self, _: &TenantId, _: &Instance) -> bool {
-        true
+    fn is_delivered(&self, tenant: &TenantId, _: &Instance) -> bool {
+        let destination = self.destination.lock();
+        !destination
+            .spooled
+            .iter()
+            .any(|it| it.0 == self.node && it.1 == *tenant)
     }
 
     fn newest_ms(&self, tenant: &TenantId, _: &Instance) -> Option<i64> {
@@ -224,7 +279,6 @@ impl Sink<'_> {
             points: Vec::new(),
         });
         for point in points {
-            self.newest_ms = self.newest_ms.max(point.timestamp_ms);
             match samples.points.last() {
                 Some(last) if last.timestamp_ms >= point.timestamp_ms => {
                     self.rejected

@@ -23,7 +23,7 @@ const FIRST: &str = r#"{
 }"#;
 
 /// The number of settings at the start of [`VARIED`] that change most often, because they end or move series.
-const FREQUENT: usize = 14;
+const FREQUENT: usize = 15;
 
 /// Paths below `metrics_generator`, each with a list of values. `spans` and `graphs` stand for the blocks of the
 /// processors.
@@ -57,9 +57,9 @@ const VARIED: &[(&str, &str)] = &[
         r#"[[{"source_labels": ["status_code"], "regex": "STATUS_CODE_(.*)", "target_label": "status_code"}], [{"action": "labeldrop", "regex": "span_name"}]]"#,
     ),
     ("registry.stale_duration", r#"["1s"]"#),
+    ("max_cardinality_per_label", "[4]"),
     ("collection_interval", r#"["1s"]"#),
     ("compatibility", r#"["tempo"]"#),
-    ("max_cardinality_per_label", "[4]"),
     ("native_histogram_bucket_factor", "[1.01, 4]"),
     ("native_histogram_max_bucket_number", "[0, 1]"),
     ("native_histogram_min_reset_duration", r#"["1h"]"#),

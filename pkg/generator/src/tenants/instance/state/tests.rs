@@ -64,7 +64,7 @@ fn next_home(state: &TenantState) -> Instance {
     let next = start();
     let role = next.role();
     role.become_helper();
-    role.become_home(Some((role.restore(state).unwrap(), state)), 0);
+    role.become_home(Some((role.restore(state).unwrap(), state)), 0, i64::MAX);
     next
 }
 

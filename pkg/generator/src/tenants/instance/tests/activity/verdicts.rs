@@ -387,7 +387,7 @@ fn verdict_and_charts_survive_a_move_a_takeover_and_a_restart() {
         };
         let role = shop.instance.role();
         role.become_helper();
-        role.become_home(Some((role.restore(&state).unwrap(), &state)), 0);
+        role.become_home(Some((role.restore(&state).unwrap(), &state)), 0, i64::MAX);
         assert_eq!((charts(&shop), shop.verdict()), before, "{way}");
         shop.run(300);
         assert_eq!(

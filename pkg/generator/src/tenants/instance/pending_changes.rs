@@ -1,14 +1,26 @@
-//! A change of a tenant's external labels. It applies at the next collection, which ends all series.
+//! Changes of settings that only a collection completes, because they end series or begin others.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use model::ClockState;
 use registry::Registry;
 
 use super::{Instance, limits};
 use crate::push::aggregator::Aggregator;
 
 impl Instance {
+    /// Returns whether a collection has to come before a state is cut, or before a scrape.
+    pub(crate) fn needs_collection(&self, is_for_scrape: bool) -> bool {
+        let aggregator = self.aggregator();
+        let registry = &aggregator.registry;
+        self.is_home()
+            && self.clock.state() == ClockState::Trusted
+            && (aggregator.has_outdated_labels()
+                || registry.has_pending_changes()
+                || is_for_scrape && registry.awaits_new_lives())
+    }
+
     /// Continues with an empty registry if the external labels have changed: for destinations, these are other
     /// series. Returns the aggregator with the series that have to end. The caller holds `serial`.
     pub(super) fn apply_external_labels(&self, now_ms: i64) -> Option<Arc<Aggregator>> {

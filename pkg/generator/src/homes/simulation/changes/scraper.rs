@@ -1,0 +1,92 @@
+//! A model of a scraper behind a load balancer with two addresses.
+
+use std::collections::HashMap;
+use std::sync::mpsc::TryRecvError;
+
+use model::TenantId;
+
+use super::deployment::Deployment;
+use super::destination::Destination;
+use crate::homes::simulation::cluster::TICK_MS;
+use crate::{ScrapedSeries, Scraper};
+
+/// The time after which a scrape fails, in milliseconds.
+const TIMEOUT_MS: u64 = 3_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Prometheus {
+    pub(super) stored: Destination,
+    /// The last scrape of each tenant from each address, as the present processes know it.
+    pub(super) visits: HashMap<(TenantId, bool), i64>,
+}
+
+impl Prometheus {
+    /// Scrapes a tenant if it has a home. Returns whether it has got the series.
+    pub(super) fn scrape(
+        &mut self,
+        deployment: &mut Deployment,
+        tenant: &TenantId,
+        address: bool,
+    ) -> bool {
+        let generators = deployment.generators();
+        let Some(target) = generators.iter().find_map(|it| it.scrape_target(tenant)) else {
+            return false;
+        };
+        let key = (tenant.clone(), address);
+        let scraper = Scraper {
+            group: Vec::new(),
+            last_ms: self.visits.get(&key).copied().unwrap_or(0),
+            first_ms: 0,
+        };
+        let pending = target.request(Some(&scraper), false, deployment.now());
+        for _ in 0..TIMEOUT_MS / TICK_MS {
+            let answer = pending.answer.try_recv();
+            let series = answer
+                .as_ref()
+                .ok()
+                .and_then(|safe| target.read(&pending, safe));
+            deployment.wait(TICK_MS);
+            if let Some(series) = series {
+                self.visits.insert(key, series.scrape.now_ms);
+                self.store(tenant, series, deployment.now_ms());
+                return true;
+            }
+            if answer.err() != Some(TryRecvError::Empty) {
+                break;
+            }
+        }
+        false
+    }
+
+    fn store(&mut self, tenant: &TenantId, series: ScrapedSeries, now_ms: u64) {
+        let ScrapedSeries {
+            registry,
+            mut scrape,
+            external_labels,
+        } = series;
+        // A scraper uses its own clock.
+        scrape.now_ms = now_ms as i64;
+        for family in registry.families_for(scrape) {
+            let mut sink = self.stored.sink(tenant, &external_labels);
+            registry.scrape(&family, scrape, &mut sink, |_| true);
+            drop(sink);
+            registry.scrape_queued(&family, scrape, &mut self.stored.sink(tenant, &[]), |_| {
+                true
+            });
+        }
+    }
+}
+
+/// Returns whether the home of a tenant expects a scraper, and whether it has anything that is left for one.
+pub(super) fn state_of(deployment: &Deployment, tenant: &TenantId) -> (bool, bool) {
+    let generators = deployment.generators();
+    let instances = generators.iter().filter_map(|it| it.tenants.get(tenant));
+    let Some(home) = instances.into_iter().find(|it| it.is_home()) else {
+        return (false, false);
+    };
+    let is_expected = home
+        .scrape_marks
+        .scraped(home.clock.unix_millis())
+        .is_some();
+    (is_expected, home.registry().has_unscraped())
+}
