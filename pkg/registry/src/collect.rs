@@ -209,7 +209,7 @@ impl<S: SampleSink> Run<'_, S> {
                 only_histograms: false,
                 queues: self
                     .queues
-                    .filter(|it| !(is_idle && it.have_shown(slot.head))),
+                    .filter(|it| !(is_idle && it.have_shown(table, slot))),
             };
             self.endings.write(ending, table, number, self.sink)?;
             table.end(number, limiter);

@@ -185,18 +185,14 @@ fn series_with_counts(
     schema: &Schema,
     includes: impl Fn(&(u8, Part)) -> bool,
 ) -> u64 {
-    let mut series = 0;
-    for column in schema.columns() {
-        for part in column.parts() {
-            if includes(&(column.bit, part)) && slot.has_counts(column, part) {
-                series += match part {
-                    Part::Plain => column.series - u64::from(column.native.is_some()),
-                    Part::Native => 1,
-                };
-            }
-        }
-    }
-    series
+    let parts = schema
+        .parts()
+        .filter(|(column, part)| includes(&(column.bit, *part)) && slot.has_counts(column, *part));
+    let series = parts.map(|(column, part)| match part {
+        Part::Plain => column.series - u64::from(column.native.is_some()),
+        Part::Native => 1,
+    });
+    series.sum()
 }
 
 /// Estimates the number of spans in the last row by its first counter without a unit.

@@ -296,6 +296,12 @@ impl Schema {
         self.metrics.iter().filter(|column| column.is_histogram())
     }
 
+    /// Returns the parts of all metrics, each with its column.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = (&Column, Part)> {
+        let columns = self.metrics.iter();
+        columns.flat_map(|column| column.parts().map(move |part| (column, part)))
+    }
+
     pub(crate) fn columns(&self) -> &[Column] {
         &self.metrics
     }

@@ -15,7 +15,7 @@ use crate::binary_format::RestoreError;
 use crate::common_metrics::CommonMetrics;
 use crate::fingerprint::hash_labels;
 use crate::schema::{Column, MetricKind, Part, Schema};
-use crate::slots::{Identity, Slot, SlotHead, SlotState};
+use crate::slots::{Identity, Slot, SlotState};
 use crate::snapshot::{self, Snapshot, SnapshotHeader};
 use crate::table::{END_SOON_MS, Table};
 use crate::tables::Tables;
@@ -88,21 +88,38 @@ impl Unscraped {
         };
         let (mut waiting, mut has_changed) = (HashSet::new(), false);
         for table in &mut *list {
-            table.slots.for_each(0..table.slots.len(), |slot| {
-                let labels = hash_labels(slot.labels().as_bytes());
-                if !slot.head.is_in_use() || waiting.contains(&labels) {
-                    return;
+            for number in 0..table.slots.len() {
+                let Some(entry) = table.slots.active(number..number + 1).next() else {
+                    continue;
+                };
+                let labels = hash_labels(entry.labels().as_bytes());
+                if waiting.contains(&labels) {
+                    continue;
                 }
-                if slot.head.updated_ms <= scraped.round
-                    && slot.head.started_ms <= scraped.started_until_ms
-                {
-                    has_changed = true;
-                    slot.end();
-                } else {
-                    slot.head.updated_ms = slot.head.updated_ms.min(round);
-                    waiting.insert(labels);
+                let is_shown = entry.head.updated_ms <= scraped.round
+                    && entry.head.started_ms <= scraped.started_until_ms;
+                let mut parts = table.schema.parts();
+                let is_zero = entry.is_empty()
+                    && parts.any(|(column, part)| entry.is_collected(column, part));
+                let Some(mut entry) = table.slots.get_mut(number) else {
+                    continue;
+                };
+                has_changed |= is_shown;
+                if is_shown && !is_zero {
+                    entry.end();
+                    continue;
                 }
-            });
+                if is_shown {
+                    // A zero has stood in for a live value. It stays without its parts until that is shown, too.
+                    table
+                        .schema
+                        .parts()
+                        .for_each(|(column, part)| entry.clear_part(column, part));
+                    entry.head.updated_ms = NOT_SHOWN;
+                }
+                entry.head.updated_ms = entry.head.updated_ms.min(round);
+                waiting.insert(labels);
+            }
             table.slots.free_ended(|_| {});
         }
         list.retain(|table| !table.slots.is_empty());
@@ -150,10 +167,16 @@ impl Unscraped {
 
 impl Queues<'_> {
     /// Returns whether all scrapers have the values of a slot.
-    pub(crate) fn have_shown(self, head: &SlotHead) -> bool {
+    pub(crate) fn have_shown(self, table: &Table, slot: Slot<'_>) -> bool {
+        let mut buffer = LabelSetBuf::new();
+        let labels = table
+            .slots
+            .identity()
+            .final_labels(slot.labels(), &mut buffer);
         // The two lowest values are no times.
-        (END_SOON_MS + 2..self.scraped.counted_before_ms).contains(&head.updated_ms)
-            && head.started_ms <= self.scraped.started_until_ms
+        (END_SOON_MS + 2..self.scraped.counted_before_ms).contains(&slot.head.updated_ms)
+            && slot.head.started_ms <= self.scraped.started_until_ms
+            && queue_of(&self.entries.lock(), labels).next().is_none()
     }
 
     /// Adds a zero for the parts of a slot that begin in this collection, if an earlier life waits in the queue.
@@ -164,8 +187,11 @@ impl Queues<'_> {
                 && !slot.head.omits(column)
                 && (table.is_live() || slot.has_counts(column, part))
         };
-        let mut columns = table.schema.columns().iter();
-        if !columns.any(|column| column.parts().any(|part| begins(column, part))) {
+        if !table
+            .schema
+            .parts()
+            .any(|(column, part)| begins(column, part))
+        {
             return;
         }
         let (entries, mut buffer) = (self.entries.lock(), LabelSetBuf::new());
@@ -179,13 +205,10 @@ impl Queues<'_> {
         // For each part, whether its last entry is a last value.
         let mut has_ended = HashMap::new();
         for (_, queued, entry) in queue_of(&entries, labels) {
-            for earlier in queued.schema.columns() {
-                for part in earlier
-                    .parts()
-                    .filter(|part| entry.is_collected(earlier, *part))
-                {
-                    has_ended.insert((earlier.metric.name.clone(), part), !entry.is_empty());
-                }
+            let parts = queued.schema.parts();
+            for (earlier, part) in parts.filter(|(column, part)| entry.is_collected(column, *part))
+            {
+                has_ended.insert((earlier.metric.name.clone(), part), !entry.is_empty());
             }
         }
         drop(entries);
@@ -207,8 +230,7 @@ impl Queues<'_> {
         let includes = |column: &Column, part| {
             column.metric.kind != MetricKind::Gauge && includes(column, part)
         };
-        let mut columns = schema.columns().iter();
-        if columns.any(|column| column.parts().any(|part| includes(column, part))) {
+        if schema.parts().any(|(column, part)| includes(column, part)) {
             let mut buffer = LabelSetBuf::new();
             let labels = table
                 .slots
@@ -262,17 +284,15 @@ fn append(
     }
     let mut entry = table.slots.get_mut(number)?;
     (entry.head.state, entry.head.updated_ms) = (SlotState::Active, NOT_SHOWN);
-    for column in schema.columns() {
-        for part in column.parts() {
-            match (part, &column.native) {
-                _ if !includes(column, part) => entry.clear_part(column, part),
-                (Part::Native, Some(native)) => {
-                    let natives = &mut *entry.natives;
-                    natives.continue_as(number, native.place, source.native(native).0);
-                    natives.note_collected(number, native.place);
-                }
-                _ => entry.head.collected |= column.bit,
+    for (column, part) in schema.parts() {
+        match (part, &column.native) {
+            _ if !includes(column, part) => entry.clear_part(column, part),
+            (Part::Native, Some(native)) => {
+                let natives = &mut *entry.natives;
+                natives.continue_as(number, native.place, source.native(native).0);
+                natives.note_collected(number, native.place);
             }
+            _ => entry.head.collected |= column.bit,
         }
     }
     Some(())

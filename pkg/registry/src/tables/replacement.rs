@@ -162,16 +162,11 @@ impl Tables {
 
 /// Returns the parts of the metrics of `new` that continue none of `old`, by their bits.
 fn added_parts(old: &Schema, new: &Schema) -> Vec<(u8, Part)> {
-    let mut added = Vec::new();
-    for column in new.columns() {
-        let is_new = |part: &Part| {
-            !old.columns()
-                .iter()
-                .any(|old| old.part_continues_as(*part, column))
-        };
-        added.extend(column.parts().filter(is_new).map(|part| (column.bit, part)));
-    }
-    added
+    let added = new.parts().filter(|(column, part)| {
+        let mut old = old.columns().iter();
+        !old.any(|old| old.part_continues_as(*part, column))
+    });
+    added.map(|(column, part)| (column.bit, part)).collect()
 }
 
 fn remove_from_limits(table: &Table, limiter: &mut Limiter) {
