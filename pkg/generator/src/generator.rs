@@ -25,6 +25,7 @@ use crate::state::persistence::{self, RestoredStates};
 use crate::tenants::Tenants;
 use crate::tenants::deletion::{TenantDeletion, TenantDeletionError};
 use crate::tenants::instance::{ImportEdgesError, TenantLoad, TenantOverview, destinations};
+use crate::time::WallTime;
 
 /// Turns spans into series for all tenants. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -342,7 +343,9 @@ impl Generator {
     /// Destinations still have the end of its deleted series, and reject whole requests with samples
     /// that are older. Nothing else remembers the time, because all data of the tenant is deleted.
     pub fn start_series_after(&self, tenant: &TenantId, deleted_ms: i64) {
-        self.tenants.note_deletion(tenant, deleted_ms);
+        // The records of deletions have the wall clock of the node that got the command.
+        let deleted = WallTime::from_ms(deleted_ms).assume_correct();
+        self.tenants.note_deletion(tenant, deleted, None);
     }
 }
 

@@ -17,6 +17,7 @@
 //! | `homes` | in a cluster, agrees on the one generator that writes a tenant's series |
 //! | `dry_run` | runs processors without effect on the series, to explain spans and to try settings |
 //! | `metrics` | the generator's own metrics |
+//! | `time` | a type for each of the three clocks |
 //!
 //! This crate has no endpoints: `node` has the push services and the scrape endpoint. `exposition` has the formats of
 //! scrapes, and `diagnostics` computes the data of the web pages.
@@ -31,6 +32,7 @@ mod processors;
 mod push;
 mod state;
 mod tenants;
+mod time;
 
 pub use self::homes::{AnswerError, Call, HomeMetrics, Homes, Observation, Voter, shard_settings};
 pub use collection::scrape::{ScrapeTarget, ScrapedSeries, Scraper};

@@ -21,6 +21,7 @@ use crate::dependencies::Dependencies;
 use crate::push::deduplication::{PushDeduplicator, SharedCapacity};
 use crate::state::directory::StateDir;
 use crate::tenants::instance::{Instance, helper_limits, limits};
+use crate::time::{CorrectedTime, TenantTime};
 
 /// `Retry-After` for clients while the generator stops: about as long as a restart takes.
 const RETRY_WHILE_STOPPING: Duration = Duration::from_secs(5);
@@ -41,8 +42,8 @@ pub(crate) struct Tenants {
     /// Whether pushes are rejected. Every push holds a read lock while it is applied, so the last
     /// collection, which follows the write lock, includes it.
     stopped: RwLock<bool>,
-    /// When tenants were deleted, in milliseconds since the Unix epoch.
-    deleted_ms: Mutex<HashMap<TenantId, i64>>,
+    /// When tenants were last deleted.
+    deletions: Mutex<HashMap<TenantId, DeletionTimes>>,
 }
 
 /// The reason why the generator accepts no data for a tenant.
@@ -59,6 +60,15 @@ struct State {
     instances: HashMap<TenantId, Arc<Instance>>,
     /// Tenants that are being deleted. No instance of them starts.
     being_deleted: HashSet<TenantId>,
+}
+
+/// The time of a tenant's deletion on two clocks. Samples can be ahead of the clock that states carry.
+#[derive(Clone, Copy, Debug)]
+struct DeletionTimes {
+    /// States that were saved up to this time are deleted.
+    states_until: CorrectedTime,
+    /// New samples start after this time.
+    samples_until: TenantTime,
 }
 
 impl Tenants {
@@ -81,7 +91,7 @@ impl Tenants {
             changes: AtomicU64::new(0),
             capacity: SharedCapacity::default(),
             stopped: RwLock::new(false),
-            deleted_ms: Mutex::default(),
+            deletions: Mutex::default(),
         }
     }
 
@@ -93,8 +103,8 @@ impl Tenants {
         self.dependencies.overrides.for_tenant(tenant)
     }
 
-    pub(crate) fn now_ms(&self) -> i64 {
-        self.dependencies.clock.unix_millis()
+    pub(crate) fn corrected_time(&self) -> CorrectedTime {
+        CorrectedTime::now(&self.dependencies.clock)
     }
 
     /// Applies a push.
@@ -170,7 +180,7 @@ impl Tenants {
         if self.seed.is_some() {
             instance
                 .role()
-                .end_series_of_this_generator(header.saved_ms);
+                .end_series_of_this_generator(CorrectedTime::from_ms(header.saved_ms));
         }
         self.get_or_start(&header.tenant, || instance)
     }
@@ -183,8 +193,10 @@ impl Tenants {
             None => Registry::new(limits(&config), max_lanes),
         };
         let instance = self.start_with(tenant, registry);
-        if let Some(deleted_ms) = self.deleted_ms(tenant) {
-            instance.collector.start_series_after(deleted_ms);
+        if let Some(deletion) = self.last_deletion(tenant) {
+            instance
+                .collector
+                .start_series_after(deletion.samples_until);
         }
         instance
     }
@@ -204,7 +216,9 @@ impl Tenants {
         // Even after a crash, no new sample may be older than one that was sent before, because
         // destinations reject samples that are out of order.
         if let Some(newest_ms) = self.outlet.newest_ms(tenant, &instance) {
-            instance.collector.start_series_after(newest_ms);
+            instance
+                .collector
+                .start_series_after(TenantTime::from_ms(newest_ms));
         }
         instance
     }
@@ -291,16 +305,32 @@ impl Tenants {
         self.state.read().being_deleted.contains(tenant)
     }
 
-    /// Records the time of a tenant's deletion. Its next series start after it.
-    pub(crate) fn note_deletion(&self, tenant: &TenantId, deleted_ms: i64) {
-        let mut deletions = self.deleted_ms.lock();
-        let last = deletions.entry(tenant.clone()).or_default();
-        *last = deleted_ms.max(*last);
+    /// Records the time of a tenant's deletion. Its next series start after it, and after its last sample.
+    pub(crate) fn note_deletion(
+        &self,
+        tenant: &TenantId,
+        deleted: CorrectedTime,
+        last_sample: Option<TenantTime>,
+    ) {
+        // A helper has no last sample, and with Kafka it is older than those that another home may have written.
+        let earliest = deleted.to_tenant_time();
+        let times = DeletionTimes {
+            states_until: deleted,
+            samples_until: last_sample.map_or(earliest, |last| last.max(earliest)),
+        };
+        let mut deletions = self.deletions.lock();
+        let last = deletions.entry(tenant.clone()).or_insert(times);
+        last.states_until = last.states_until.max(times.states_until);
+        last.samples_until = last.samples_until.max(times.samples_until);
     }
 
-    /// Returns the time of a tenant's last deletion, in milliseconds since the Unix epoch.
-    pub(crate) fn deleted_ms(&self, tenant: &TenantId) -> Option<i64> {
-        self.deleted_ms.lock().get(tenant).copied()
+    /// Returns the time up to which the saved states of a tenant are deleted.
+    pub(crate) fn states_deleted_until(&self, tenant: &TenantId) -> Option<CorrectedTime> {
+        Some(self.last_deletion(tenant)?.states_until)
+    }
+
+    fn last_deletion(&self, tenant: &TenantId) -> Option<DeletionTimes> {
+        self.deletions.lock().get(tenant).copied()
     }
 
     /// Returns a number that changes whenever an instance is added or removed.

@@ -13,6 +13,7 @@ use crate::metrics::TenantMetrics;
 use crate::processors::span_metrics::sanitization_estimate::LabelSetCounter;
 use crate::push::aggregator::Aggregator;
 use crate::tenants::instance::{StreamClock, limits, stale_ms};
+use crate::time::{CorrectedTime, TenantTime, WallTime};
 
 /// Exemplars are no longer kept for scrapes if the last one was this long ago, in milliseconds.
 const EXEMPLAR_SCRAPE_TIMEOUT_MS: i64 = 5 * 60_000;
@@ -56,7 +57,7 @@ pub(crate) struct Collected {
 
 /// Collects the series of one tenant. Its owner lets only one collection or append run at a time.
 ///
-/// Times are in milliseconds since the Unix epoch.
+/// The times of pushes and of activity are [`WallTime`], all others [`TenantTime`].
 #[derive(Debug)]
 pub(crate) struct Collector {
     clock: Clock,
@@ -65,7 +66,7 @@ pub(crate) struct Collector {
     last_sample_ms: AtomicI64,
     /// The time of the last collection. Series with later counts are not idle, although collections can be further
     /// apart than the time after which they go stale.
-    pub(crate) held_ms: AtomicI64,
+    held_ms: AtomicI64,
     /// The time of the first push since the last collection. 0 if there was none.
     first_push_ms: AtomicI64,
     /// The time of the last activity: the start, or the last collection that followed a push.
@@ -108,9 +109,9 @@ impl Collector {
         Self {
             stream_clock: StreamClock::default(),
             last_sample_ms: AtomicI64::new(0),
-            held_ms: AtomicI64::new(clock.corrected_millis()),
+            held_ms: AtomicI64::new(CorrectedTime::now(&clock).to_tenant_time().ms()),
             first_push_ms: AtomicI64::new(0),
-            active_ms: AtomicI64::new(clock.unix_millis()),
+            active_ms: AtomicI64::new(WallTime::now(&clock).ms()),
             last_scrape_ms: AtomicI64::new(i64::MIN),
             idle_since_update: AtomicU64::new(0),
             is_stopped: AtomicBool::new(false),
@@ -120,13 +121,23 @@ impl Collector {
     }
 
     /// Returns the time of the newest sample.
+    pub(crate) fn last_sample(&self) -> TenantTime {
+        TenantTime::from_ms(self.last_sample_ms.load(Ordering::Relaxed))
+    }
+
+    #[cfg(test)]
     pub(crate) fn last_sample_ms(&self) -> i64 {
-        self.last_sample_ms.load(Ordering::Relaxed)
+        self.last_sample().ms()
     }
 
     /// Gives all further samples a timestamp after this one.
-    pub(crate) fn start_series_after(&self, last_ms: i64) {
-        self.last_sample_ms.fetch_max(last_ms, Ordering::Relaxed);
+    pub(crate) fn start_series_after(&self, last: TenantTime) {
+        self.last_sample_ms.fetch_max(last.ms(), Ordering::Relaxed);
+    }
+
+    /// Keeps the next collection from ending series because they are idle.
+    pub(crate) fn keep_idle_series_once(&self) {
+        self.held_ms.store(0, Ordering::Relaxed);
     }
 
     /// Returns whether all destinations have all samples of this generator.
@@ -135,15 +146,15 @@ impl Collector {
     }
 
     /// Records a scrape that takes exemplars. Collections keep them for it.
-    pub(crate) fn note_exemplar_scrape(&self, now_ms: i64) {
-        self.last_scrape_ms.store(now_ms, Ordering::Relaxed);
+    pub(crate) fn note_exemplar_scrape(&self, now: TenantTime) {
+        self.last_scrape_ms.store(now.ms(), Ordering::Relaxed);
     }
 
     /// Records the time of the first push since the last collection.
-    pub(crate) fn note_push(&self, now_ms: i64) {
+    pub(crate) fn note_push(&self, now: WallTime) {
         if !self.has_pushes() {
             // Two pushes can get here at the same time. Either time is good enough.
-            self.first_push_ms.store(now_ms, Ordering::Relaxed);
+            self.first_push_ms.store(now.ms(), Ordering::Relaxed);
         }
     }
 
@@ -156,15 +167,15 @@ impl Collector {
         let pushed_ms = self.first_push_ms.swap(0, Ordering::Relaxed);
         if pushed_ms != 0 {
             self.active_ms
-                .store(self.clock.unix_millis(), Ordering::Relaxed);
+                .store(WallTime::now(&self.clock).ms(), Ordering::Relaxed);
         }
         pushed_ms
     }
 
     /// Returns whether no push has come for this long.
     pub(crate) fn is_unused_for(&self, time: Duration) -> bool {
-        let active_ms = self.active_ms.load(Ordering::Relaxed);
-        let idle_ms = self.clock.unix_millis().saturating_sub(active_ms);
+        let active = WallTime::from_ms(self.active_ms.load(Ordering::Relaxed));
+        let idle_ms = WallTime::now(&self.clock).ms_since(active);
         u128::from(idle_ms.max(0).unsigned_abs()) >= time.as_millis() && !self.has_pushes()
     }
 
@@ -208,10 +219,10 @@ impl Collector {
             CollectionKind::Last => source.config.registry.stale_on_shutdown,
             CollectionKind::End | CollectionKind::Deletion => true,
         };
-        let started_ms = self
+        let started = self
             .stream_clock
-            .time_ms()
-            .unwrap_or_else(|| self.clock.corrected_millis());
+            .time()
+            .unwrap_or_else(|| CorrectedTime::now(&self.clock).to_tenant_time());
         let mut collected = Collected::default();
         let former = former.map(|former| (former, true));
         for (source, ends) in former.into_iter().chain([(source, ends)]) {
@@ -229,7 +240,7 @@ impl Collector {
                 registry.take_unscraped(&source.registry);
             }
         }
-        self.held_ms.store(started_ms, Ordering::Relaxed);
+        self.held_ms.store(started.ms(), Ordering::Relaxed);
         metrics.registry.collected(
             registry.stats(),
             limits(&source.config),
@@ -256,36 +267,37 @@ impl Collector {
         }
     }
 
-    /// Ends restored series that had these external labels at the destinations, and were saved at `saved_ms`.
+    /// Ends restored series that had these external labels at the destinations, and were saved at `saved`.
     pub(crate) fn end_restored_series(
         &self,
         source: &Aggregator,
         labels: &[(String, String)],
-        saved_ms: i64,
+        saved: CorrectedTime,
     ) {
         // After a longer pause queries no longer show them, or the clock is wrong. It is not checked yet.
-        if self.clock.unix_millis().abs_diff(saved_ms) <= LOOKBACK_MS {
+        let now = WallTime::now(&self.clock).assume_correct();
+        if now.ms_since(saved).unsigned_abs() <= LOOKBACK_MS {
             let mut output = self.output(source, labels, 0, CollectionKind::Deletion);
-            let times = SampleTimes::new(self.clock_ms(), self.last_sample_ms());
+            let times = SampleTimes::new(self.collection_time().ms(), self.last_sample().ms());
             // All count as idle, because the previous process has written their last values.
             source
                 .registry
                 .collect(times.collection(i64::MAX, &[]), &mut output);
             output.finish();
-            self.start_series_after(times.now_ms);
+            self.start_series_after(TenantTime::from_ms(times.now_ms));
         }
     }
 
     /// Returns the tenant's time for a collection.
-    fn clock_ms(&self) -> i64 {
-        let wall_ms = self.clock.corrected_millis();
+    fn collection_time(&self) -> TenantTime {
+        let now = CorrectedTime::now(&self.clock).to_tenant_time();
         let event_ms = self
             .stream_clock
             .get()
             .and_then(|clock| clock.collection_ms());
         // A sample that is far ahead of event time is no sign of a wrong clock.
-        event_ms.map_or(wall_ms, |event_ms| {
-            event_ms.max(self.last_sample_ms().min(wall_ms))
+        event_ms.map_or(now, |event_ms| {
+            TenantTime::from_ms(event_ms).max(self.last_sample().min(now))
         })
     }
 
@@ -326,8 +338,8 @@ impl Collector {
         output: &mut Output<'a>,
         metrics: &TenantMetrics,
     ) -> CollectStats {
-        let clock_ms = self.clock_ms();
-        let times = SampleTimes::new(clock_ms, self.last_sample_ms());
+        let clock_ms = self.collection_time().ms();
+        let times = SampleTimes::new(clock_ms, self.last_sample().ms());
         let now_ms = times.now_ms;
         let stale_ms = stale_ms(&source.config);
         let scraped_ms = self.last_scrape_ms.load(Ordering::Relaxed);

@@ -107,9 +107,10 @@ impl ScrapeTarget {
     ) -> PendingScrape {
         let instance = &self.instance;
         instance.waiting_spans().expire();
-        let now_ms = instance.now_ms();
+        let time = instance.tenant_time();
+        let now_ms = time.ms();
         if takes_exemplars {
-            instance.collector.note_exemplar_scrape(now_ms);
+            instance.collector.note_exemplar_scrape(time);
             // The scrape reads a copy, so it would not mark them in the live registry.
             instance.registry().mark_exemplars_as_scraped(now_ms);
         }

@@ -18,6 +18,7 @@ use super::shared_targets::SharedTargets;
 use super::{Homes, wire};
 use crate::collection::{CollectionKind, HeldSamples, Round, SafeState};
 use crate::tenants::instance::Instance;
+use crate::time::CorrectedTime;
 
 /// How long the home remembers the last increments of a helper in a mixed cluster, in milliseconds.
 const APPLIED_MEMORY_MS: i64 = 60 * 60_000;
@@ -83,15 +84,19 @@ impl SeriesHost<'_> {
             .filter(|instance| !instance.is_home())
     }
 
+    fn corrected_time(&self) -> CorrectedTime {
+        self.homes.tenants.corrected_time()
+    }
+
     fn is_stopping(&self) -> bool {
         self.homes.state.is_stopping.load(Ordering::Relaxed)
     }
 
     fn snapshot_of(&mut self, home: &Instance, state: TenantState, spans: u64) -> Snapshot {
-        let oldest_ms = self.homes.tenants.now_ms() - APPLIED_MEMORY_MS;
-        self.series
-            .applied
-            .retain(|applied| applied.applied_ms >= oldest_ms);
+        let now = self.corrected_time();
+        self.series.applied.retain(|applied| {
+            now.ms_since(CorrectedTime::from_ms(applied.applied_ms)) <= APPLIED_MEMORY_MS
+        });
         let state = TenantState {
             applied: self.series.applied.clone(),
             ..state
@@ -99,7 +104,7 @@ impl SeriesHost<'_> {
         Snapshot {
             body: state.encode_to_vec().into(),
             spans,
-            last_sample_ms: home.collector.last_sample_ms(),
+            last_sample_ms: home.collector.last_sample().ms(),
         }
     }
 
@@ -109,16 +114,18 @@ impl SeriesHost<'_> {
         let is_deleted = self
             .homes
             .tenants
-            .deleted_ms(self.tenant)
-            .is_some_and(|deleted_ms| {
-                registry::Snapshot::open(&state.registry[..])
-                    .is_ok_and(|snapshot| snapshot.header().saved_ms <= deleted_ms)
+            .states_deleted_until(self.tenant)
+            .is_some_and(|deleted| {
+                registry::Snapshot::open(&state.registry[..]).is_ok_and(|snapshot| {
+                    CorrectedTime::from_ms(snapshot.header().saved_ms) <= deleted
+                })
             });
         (!is_deleted && !state.registry.is_empty()).then_some(state)
     }
 
     /// Notes increments that their helper may also send to the next home. Returns whether they are new.
     fn note_applied(&mut self, source: &str, (incarnation, sequence): (u64, u64)) -> bool {
+        let applied_ms = self.corrected_time().ms();
         let applied = &mut self.series.applied;
         let is_of_source =
             |last: &AppliedIncrements| last.source == source && last.incarnation == incarnation;
@@ -129,9 +136,8 @@ impl SeriesHost<'_> {
             return false;
         }
         applied.retain(|last| !is_of_source(last));
-        let (source, applied_ms) = (source.to_owned(), self.homes.tenants.now_ms());
         applied.push(AppliedIncrements {
-            source,
+            source: source.to_owned(),
             incarnation,
             sequence,
             applied_ms,
@@ -198,7 +204,7 @@ impl Host for SeriesHost<'_> {
 
     fn needs_copy(&self, body: &Bytes) -> bool {
         let positions = streams::Positions::import(&wire::body(body).positions);
-        positions.expires_ms() > Some(self.now_ms())
+        positions.expires_ms() > Some(self.corrected_time().ms())
     }
 
     fn is_delivered(&self) -> bool {
@@ -210,11 +216,11 @@ impl Host for SeriesHost<'_> {
     }
 
     fn now_ms(&self) -> i64 {
-        self.homes.tenants.dependencies.clock.corrected_millis()
+        self.corrected_time().ms()
     }
 
     fn expect_backlog(&mut self, newest: Option<&Bytes>) -> bool {
-        let (newest, now_ms) = (newest.map(wire::body), self.now_ms());
+        let (newest, now_ms) = (newest.map(wire::body), self.corrected_time().ms());
         let is_offered = self.homes.tenants.with_instance(self.tenant, |helper| {
             let clock = helper.stream_clock();
             // The readers may have failed together with the previous home.

@@ -258,7 +258,7 @@ impl Period {
     }
 
     fn count(&self, results: &[(String, Vec<Series>)]) {
-        let now_ms = self.instance.now_ms();
+        let now_ms = self.instance.tenant_time().ms();
         // The registry and the settings may have been replaced while the queries ran.
         self.instance.update_series(|current| {
             let limits = LabelLimits::new(&current.config.registry);

@@ -228,7 +228,8 @@ fn start(
     dependencies.clock.recheck_if_far_from(header.saved_ms);
     let (config, lanes) = (tenants.config_of(&header.tenant), dependencies.max_lanes);
     let (registry, stats) =
-        restore_series(state, snapshot, &config, lanes, tenants.now_ms()).map_err(damaged)?;
+        restore_series(state, snapshot, &config, lanes, tenants.corrected_time())
+            .map_err(damaged)?;
     let Ok(instance) = tenants.start_restored(&header, registry, state) else {
         return Ok(None);
     };

@@ -82,7 +82,7 @@ impl TenantDeletion {
                 homes.forget(&self.tenant);
                 // A copy may still arrive, and must not be continued.
                 self.tenants
-                    .note_deletion(&self.tenant, self.tenants.now_ms());
+                    .note_deletion(&self.tenant, self.tenants.corrected_time(), None);
             }
             return Ok(None);
         };
@@ -100,10 +100,9 @@ impl TenantDeletion {
                     let collected = may_write
                         .then(|| instance.collect(CollectionKind::Deletion))
                         .flatten();
-                    // Copies carry the time of the clock. A helper has no last sample, and with Kafka it is older.
-                    let last_ms = instance.collector.last_sample_ms();
-                    let deleted_ms = last_ms.max(self.tenants.now_ms());
-                    self.tenants.note_deletion(&self.tenant, deleted_ms);
+                    let now = self.tenants.corrected_time();
+                    let last_sample = Some(instance.collector.last_sample());
+                    self.tenants.note_deletion(&self.tenant, now, last_sample);
                     return Ok(Some(collected.map_or(0, |it| it.ended)));
                 }
                 Err(used) if begin.elapsed() < patience => {
@@ -147,5 +146,48 @@ impl Drop for TenantDeletion {
     fn drop(&mut self) {
         let instance = self.instance.take();
         self.tenants.end_deletion(&self.tenant, instance);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::Clock;
+    use overrides::TenantConfig;
+
+    use super::*;
+    use crate::Generator;
+    use crate::tenants::instance::tests::dependencies;
+    use crate::time::TenantTime;
+
+    #[test]
+    fn deletion_covers_exactly_the_states_that_were_saved_before_it() {
+        const NOW_MS: i64 = 1_700_000_000_000;
+        for (name, wall_ms, sample_ms) in [
+            ("the wall clock is behind", NOW_MS - 300_000, NOW_MS),
+            ("the wall clock is ahead", NOW_MS + 300_000, NOW_MS),
+            ("samples are ahead", NOW_MS, NOW_MS + 300_000),
+        ] {
+            let clock = Clock::manual(wall_ms.unsigned_abs() * 1_000_000);
+            if wall_ms != NOW_MS {
+                clock.set_reference(NOW_MS + 60_000);
+            }
+            let generator = Generator::new(dependencies(TenantConfig::default(), &clock));
+            let (tenants, tenant) = (&generator.tenants, TenantId::parse("acme").unwrap());
+            let sample = TenantTime::from_ms(sample_ms);
+            tenants
+                .with_instance(&tenant, |it| it.collector.start_series_after(sample))
+                .unwrap();
+
+            let before = tenants.corrected_time();
+            let mut deletion = generator.begin_deletion(&tenant).unwrap();
+            deletion.end_series(Duration::ZERO).unwrap();
+            drop(deletion);
+            let after = tenants.corrected_time();
+
+            let until = tenants.states_deleted_until(&tenant).unwrap();
+            assert!((before..=after).contains(&until), "{name}: {until:?}");
+            let start = tenants.with_instance(&tenant, |it| it.collector.last_sample());
+            assert!(start.unwrap() >= sample, "{name}");
+        }
     }
 }

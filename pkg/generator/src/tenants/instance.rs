@@ -49,6 +49,7 @@ use crate::push::aggregator::{Aggregator, Identity};
 use crate::push::deduplication::{EarlierPush, PushDeduplicator};
 use crate::push::span_ledger::Ledger;
 use crate::push::span_reading::{ProcessedPush, StoredSpans};
+use crate::time::{TenantTime, WallTime};
 
 /// `Retry-After` for a push while a copy of it is being applied: far longer than a push takes.
 const RETRY_AFTER_COPY: Duration = Duration::from_secs(1);
@@ -207,7 +208,7 @@ impl Instance {
         if let Some(deduplicator) = &self.deduplicator {
             deduplicator.set_slack(config.ingestion_time_range_slack);
         }
-        let next = Arc::new(before.with_config(config, self.now_ms()));
+        let next = Arc::new(before.with_config(config, self.tenant_time().ms()));
         if before.edge_rules().is_none() {
             // Pushes that were in progress when service graphs were switched off may have left
             // some.
@@ -294,7 +295,7 @@ impl Instance {
             problem: error.to_string(),
         })?;
         let now_ms = (now / 1_000_000) as i64;
-        self.collector.note_push(now_ms);
+        self.collector.note_push(WallTime::from_ms(now_ms));
         match push.skip_metrics {
             true => read.ledger = Ledger::skipped(read.ledger.received),
             false => {
@@ -352,7 +353,7 @@ impl Instance {
         if !self.collector.admits(kind) {
             return None;
         }
-        let now_ms = self.now_ms();
+        let now_ms = self.tenant_time().ms();
         if let Some(next) = self.aggregator().with_postponed_buckets(now_ms) {
             self.aggregator.store(Arc::new(next));
             self.collector.wake();
@@ -423,7 +424,7 @@ impl Instance {
         SnapshotHeader {
             tenant: self.aggregator().identity.tenant.clone(),
             saved_ms: self.clock.corrected_millis(),
-            last_sample_ms: self.collector.last_sample_ms(),
+            last_sample_ms: self.collector.last_sample().ms(),
             labelling,
         }
     }
@@ -431,17 +432,18 @@ impl Instance {
     /// Completes the restoration of the registry: continues its timestamps, and ends series that are
     /// impossible if the settings of labels have changed since.
     fn resume(&self, header: &SnapshotHeader) {
-        self.collector.start_series_after(header.last_sample_ms);
+        self.collector
+            .start_series_after(TenantTime::from_ms(header.last_sample_ms));
         let aggregator = self.aggregator();
         if aggregator.labelling_hash() != header.labelling {
-            aggregator.end_obsolete_restored_series(self.now_ms());
+            aggregator.end_obsolete_restored_series(self.tenant_time().ms());
         }
     }
 
     /// Returns the recent activity of the tenant's services, with details of the service `detail`.
     pub(crate) fn activity(&self, detail: Option<&str>) -> ActivityReport {
         self.waiting_spans().expire();
-        let (aggregator, now_ms) = (self.aggregator(), self.now_ms());
+        let (aggregator, now_ms) = (self.aggregator(), self.tenant_time().ms());
         let mut report = self.activity.report(aggregator.series(), detail, now_ms);
         self.activity.namespaces.assign(&mut report.services);
         if self.is_catching_up() {

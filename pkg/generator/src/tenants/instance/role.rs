@@ -15,6 +15,7 @@ use super::{Instance, helper_limits, limits, restore_series, saved_labels};
 use crate::processors::labels::INSTANCE_LABEL;
 use crate::push::aggregator::external_labels;
 use crate::push::span_ledger::Ledger;
+use crate::time::{CorrectedTime, TenantTime, WallTime};
 
 /// How long a helper keeps a label set without spans, in milliseconds.
 const HELPER_IDLE_MS: i64 = 60_000;
@@ -79,13 +80,13 @@ impl Role<'_> {
     /// [`RestoreError`].
     pub(crate) fn restore(self, state: &TenantState) -> Result<Restored, RestoreError> {
         let (instance, snapshot) = (self.0, self.open(&state.registry)?);
-        let (header, now_ms) = (snapshot.header().clone(), instance.clock.unix_millis());
+        let header = snapshot.header().clone();
         let (registry, _) = restore_series(
             state,
             snapshot,
             &instance.config(),
             instance.max_lanes,
-            now_ms,
+            CorrectedTime::now(&instance.clock),
         )?;
         Ok((registry, header))
     }
@@ -110,12 +111,15 @@ impl Role<'_> {
         let (instance, collector) = (self.0, &self.0.collector);
         let (_serial, _updating) = (instance.serial.lock(), instance.updating.write());
         let (increments, limits) = (instance.registry(), limits(&instance.config()));
-        let now_ms = instance.clock.corrected_millis();
-        collector.start_series_after(after_ms);
+        let now = CorrectedTime::now(&instance.clock);
+        collector.start_series_after(TenantTime::from_ms(after_ms));
         // The tenant may have been without a home for long. Its series must not end before their counts are in a
         // sample.
-        collector.held_ms.store(0, Ordering::Relaxed);
-        instance.role.home_since_ms.store(now_ms, Ordering::Relaxed);
+        collector.keep_idle_series_once();
+        instance
+            .role
+            .home_since_ms
+            .store(now.ms(), Ordering::Relaxed);
         match state {
             Some(((registry, header), state)) => {
                 registry.set_limits(limits);
@@ -124,14 +128,14 @@ impl Role<'_> {
             }
             None => self.replace_registry(Registry::new(limits, instance.max_lanes)),
         }
-        instance.stream_clock().start_if_offered(now_ms);
+        instance.stream_clock().start_if_offered(now.ms());
         // With event time, the samples of a backlog must be able to lie in the past.
         if !instance.stream_clock().is_on() {
-            collector.start_series_after(now_ms - 1);
+            collector.start_series_after(now.to_tenant_time().previous());
         }
         let rejected = self.add_registry(&increments);
         if let Some(writer) = &collector.writer {
-            writer.take_over(inherited_ms.min(collector.last_sample_ms() + 1));
+            writer.take_over(inherited_ms.min(collector.last_sample().ms() + 1));
         }
         rejected
     }
@@ -157,7 +161,7 @@ impl Role<'_> {
 
     /// Ends series that a version without homes has saved, and becomes a helper. They had a label with the id of
     /// this generator, and other generators have their own, so they cannot continue.
-    pub(crate) fn end_series_of_this_generator(self, saved_ms: i64) {
+    pub(crate) fn end_series_of_this_generator(self, saved: CorrectedTime) {
         let Self(instance) = self;
         let (_serial, _updating) = (instance.serial.lock(), instance.updating.write());
         let (aggregator, collector) = (instance.aggregator(), &instance.collector);
@@ -166,7 +170,7 @@ impl Role<'_> {
             INSTANCE_LABEL.clone_into(&mut config.registry.instance_label_name);
         }
         let labels = external_labels(&aggregator.identity, &config);
-        collector.end_restored_series(&aggregator, &labels, saved_ms);
+        collector.end_restored_series(&aggregator, &labels, saved);
         self.start_increments();
     }
 
@@ -250,14 +254,13 @@ impl Role<'_> {
     }
 
     fn add_registry(self, increments: &Registry) -> u64 {
-        let now_ms = self.0.clock.unix_millis();
-        self.0.collector.note_push(now_ms);
+        self.0.collector.note_push(WallTime::now(&self.0.clock));
         // This needs no lock of `updating`: in a cluster, the tenant's entry is locked for this call and for each
         // cut.
         let added = self
             .0
             .registry()
-            .add_increments(increments, self.0.now_ms());
+            .add_increments(increments, self.0.tenant_time().ms());
         self.0.metrics.settled(&Ledger {
             overflowed: added.overflowed_spans,
             ..Ledger::default()

@@ -6,6 +6,8 @@ use overrides::TenantConfig;
 use registry::{Limits, SnapshotHeader};
 use remote_write::TenantDestinations;
 
+use crate::time::CorrectedTime;
+
 /// The least limits of a helper, for a tenant that has any. They only bound its memory while no home takes
 /// its increments.
 const HELPER_SERIES: u64 = 2_000_000;
@@ -49,11 +51,11 @@ pub(crate) fn pause_ms(
     header: &SnapshotHeader,
     stream_time_ms: i64,
     config: &TenantConfig,
-    now_ms: i64,
+    now: CorrectedTime,
 ) -> i64 {
     if stream_time_ms > 0 {
         return 0;
     }
-    let since_saved_ms = now_ms.saturating_sub(header.saved_ms);
+    let since_saved_ms = now.ms_since(CorrectedTime::from_ms(header.saved_ms));
     since_saved_ms.clamp(0, stale_ms(config))
 }

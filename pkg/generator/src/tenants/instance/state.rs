@@ -13,6 +13,7 @@ use telemetry::Expected as _;
 
 use super::{Instance, limits, pause_ms};
 use crate::push::deduplication::PushDeduplicator;
+use crate::time::CorrectedTime;
 
 /// The most spans of the edge store in a state, about 64 bytes each. Pushes wait while they are encoded. A crash
 /// loses the last direct pushes anyway, so their limit is low. A copy has only a second to arrive.
@@ -83,7 +84,9 @@ impl Instance {
         let pushes = self.deduplicator.as_ref().map(PushDeduplicator::export);
         let positions = self.positions.lock().export();
         let header = self.snapshot_header(aggregator.labelling_hash());
-        let series = aggregator.registry.freeze(self.corrected_ms());
+        let series = aggregator
+            .registry
+            .freeze(self.corrected_tenant_time().ms());
         let edges = purpose.span_limit(!positions.is_empty());
         let edges = edges.map(|limit| self.waiting_spans().image(limit));
         // Read after the image: with an earlier time, restored spans would wait less.
@@ -130,8 +133,11 @@ impl Instance {
         // Targets come first, because the labels of spans refer to the histories of their services.
         self.learned_targets().import(&state.learned);
         self.waiting_spans().add_image(&state.edges);
-        self.activity
-            .import(&state.activity, self.aggregator().series(), self.now_ms());
+        self.activity.import(
+            &state.activity,
+            self.aggregator().series(),
+            self.tenant_time().ms(),
+        );
         self.scrape_marks
             .import(&state.scrapes, self.clock.unix_millis());
         if let Some(deduplicator) = &self.deduplicator {
@@ -163,9 +169,9 @@ pub(crate) fn restore_series(
     snapshot: Snapshot<&[u8]>,
     config: &TenantConfig,
     max_lanes: usize,
-    now_ms: i64,
+    now: CorrectedTime,
 ) -> Result<(Registry, SnapshotStats), RestoreError> {
-    let pause_ms = pause_ms(snapshot.header(), state.stream_time_ms, config, now_ms);
+    let pause_ms = pause_ms(snapshot.header(), state.stream_time_ms, config, now);
     let (registry, stats) = Registry::restore(limits(config), max_lanes, snapshot, pause_ms)?;
     if let Some(labels) = saved_labels(state) {
         registry.init_external_labels(&labels);

@@ -10,6 +10,7 @@ use proto::cluster::TenantState;
 use streams::{Batch, EventClock, Positions, Watermarks};
 
 use super::Instance;
+use crate::time::{CorrectedTime, TenantTime, WallTime};
 
 /// How long a tenant stays with the wall clock after a direct push, in milliseconds.
 const DIRECT_MS: u64 = 5 * 60_000;
@@ -54,6 +55,11 @@ impl StreamClock {
 
     pub(crate) fn time_ms(&self) -> Option<i64> {
         self.get()?.time_ms()
+    }
+
+    /// Returns the event time, if the tenant has any.
+    pub(crate) fn time(&self) -> Option<TenantTime> {
+        self.time_ms().map(TenantTime::from_ms)
     }
 
     /// Notes that a reader has records, so that a helper uses event time as soon as it is the home.
@@ -147,17 +153,17 @@ impl Instance {
     }
 
     /// Returns the time of the tenant's series, waiting spans and activity.
-    pub(crate) fn now_ms(&self) -> i64 {
+    pub(crate) fn tenant_time(&self) -> TenantTime {
         self.stream_clock()
-            .time_ms()
-            .unwrap_or_else(|| self.clock.unix_millis())
+            .time()
+            .unwrap_or_else(|| WallTime::now(&self.clock).to_tenant_time())
     }
 
     /// Returns that time, or the reference time instead of a wrong wall clock.
-    pub(super) fn corrected_ms(&self) -> i64 {
+    pub(super) fn corrected_tenant_time(&self) -> TenantTime {
         self.stream_clock()
-            .time_ms()
-            .unwrap_or_else(|| self.clock.corrected_millis())
+            .time()
+            .unwrap_or_else(|| CorrectedTime::now(&self.clock).to_tenant_time())
     }
 
     /// Returns how far the tenant's event time is behind, in milliseconds.
@@ -192,9 +198,9 @@ impl Instance {
             time_ms => {
                 clock.start(EventClock::resume(time_ms, now_ms), now_ms);
                 self.activity
-                    .restart(self.aggregator().series(), self.now_ms());
+                    .restart(self.aggregator().series(), self.tenant_time().ms());
                 // After a pause beyond `max_backlog`, series must not end before their next records have counted.
-                self.collector.held_ms.store(0, Ordering::Relaxed);
+                self.collector.keep_idle_series_once();
             }
         }
     }
@@ -247,7 +253,7 @@ impl Instance {
             return;
         }
         let interval = self.aggregator().config.registry.collection_interval;
-        let last_ms = self.collector.last_sample_ms().min(now_ms);
+        let last_ms = self.collector.last_sample().ms().min(now_ms);
         let next_after = |time_ms| next_collection_ms(tenant, interval, time_ms);
         self.stream_clock()
             .update(|clock| clock.plan(interval.as_millis() as i64, last_ms, now_ms, next_after));
@@ -272,11 +278,12 @@ impl Instance {
         if aggregator.registry.is_empty() {
             self.activity.restart(aggregator.series(), time_ms);
         }
-        if self.collector.last_sample_ms() == 0 {
+        if self.collector.last_sample().ms() == 0 {
             // A process whose disk is lost may have written samples for the first records after the commits.
             let interval_ms = aggregator.config.registry.collection_interval.as_millis() as i64;
-            self.collector
-                .start_series_after(now_ms.min(reading_since_ms + interval_ms + COMMIT_MS));
+            let written =
+                CorrectedTime::from_ms(now_ms.min(reading_since_ms + interval_ms + COMMIT_MS));
+            self.collector.start_series_after(written.to_tenant_time());
         }
     }
 

@@ -18,6 +18,7 @@ use crate::push::aggregator::Aggregator;
 use crate::push::deduplication::EarlierPush;
 use crate::push::span_ledger::{DiscardReason, Ledger};
 use crate::state::directory::{SaveError, StateFile, TenantDir};
+use crate::time::WallTime;
 
 /// An error for waiting spans that were not imported. The caller still has them.
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +57,7 @@ impl WaitingSpans<'_> {
         }
         self.0.update_series(|aggregator| {
             if aggregator.edge_rules().is_some() {
-                let ledger = aggregator.expire_edges(self.0.corrected_ms());
+                let ledger = aggregator.expire_edges(self.0.corrected_tenant_time().ms());
                 self.settle(aggregator, &ledger);
                 self.0.metrics.edge_store_bytes(aggregator.edges.size());
             } else {
@@ -71,7 +72,7 @@ impl WaitingSpans<'_> {
             .0
             .aggregator()
             .edges
-            .image(self.0.corrected_ms(), limit);
+            .image(self.0.corrected_tenant_time().ms(), limit);
         // Only repeated records need the spans that have counted already.
         let omitted = if self.0.has_positions() {
             image.omitted
@@ -93,7 +94,7 @@ impl WaitingSpans<'_> {
             return;
         };
         let (edges, before) = (&aggregator.edges, aggregator.edges.waiting_spans());
-        if let Err(error) = edges.add_image(image, rules, self.0.now_ms()) {
+        if let Err(error) = edges.add_image(image, rules, self.0.tenant_time().ms()) {
             self.log_unrestored(&error);
         }
         self.0
@@ -121,7 +122,7 @@ impl WaitingSpans<'_> {
             .0
             .aggregator()
             .edges
-            .save(self.0.corrected_ms(), &mut bytes);
+            .save(self.0.corrected_tenant_time().ms(), &mut bytes);
         // Writing to memory cannot fail.
         if items.ok().expected() > Some(0) {
             directory.write(StateFile::Edges, &bytes)?;
@@ -148,7 +149,7 @@ impl WaitingSpans<'_> {
             let Some(rules) = aggregator.edge_rules().filter(|_| !bytes.is_empty()) else {
                 return Ok(());
             };
-            let (now_ms, mut ledger) = (self.0.now_ms(), Ledger::default());
+            let (now_ms, mut ledger) = (self.0.tenant_time().ms(), Ledger::default());
             let restored = aggregator
                 .edges
                 .restore(&bytes[..], rules, now_ms, |edges| {
@@ -187,7 +188,7 @@ impl WaitingSpans<'_> {
         if self.0.has_positions() {
             return Ok(Vec::new());
         }
-        let (aggregator, now_ms) = (self.0.aggregator(), self.0.now_ms());
+        let (aggregator, now_ms) = (self.0.aggregator(), self.0.tenant_time().ms());
         let exported = aggregator.edges.take_for_other_owners(now_ms, owner_of)?;
         let spans = exported.iter().map(|exported| exported.spans).sum();
         self.count_as_handed_over(&aggregator, spans);
@@ -209,7 +210,7 @@ impl WaitingSpans<'_> {
     /// [`ImportEdgesError`]. Then nothing was imported.
     pub(crate) fn import(self, bytes: &[u8]) -> Result<u64, ImportEdgesError> {
         let Self(instance) = self;
-        let (now, now_ms) = (instance.clock.unix_nanos(), instance.now_ms());
+        let (now, now_ms) = (instance.clock.unix_nanos(), instance.tenant_time().ms());
         let _updating = instance.updating.read();
         let aggregator = instance.aggregator();
         let rules = aggregator.edge_rules();
@@ -227,7 +228,7 @@ impl WaitingSpans<'_> {
         let arrived = ReceivedHalfEdges::read(bytes, now_ms);
         let arrived = arrived.map_err(|source| ImportEdgesError::Unreadable { source })?;
         let (spans, mut ledger) = (arrived.spans(), Ledger::default());
-        instance.collector.note_push(instance.clock.unix_millis());
+        instance.collector.note_push(WallTime::now(&instance.clock));
         instance.metrics.taken_over(spans);
         aggregator.edges.add_received(&arrived, rules, |edges| {
             aggregator.count_edges(edges, now_ms, &mut ledger);
