@@ -181,12 +181,12 @@ impl<S: SampleSink> Run<'_, S> {
             head.updated_ms = times.now_ms;
         }
         let slot = table.slots.get(number)?;
+        if let Some(queues) = self.queues.filter(|_| slot.head.is_in_use()) {
+            queues.add_zeros_after_earlier_lives(table, slot);
+        }
         if waits || !slot.head.is_in_use() {
             self.stats.postponed += u64::from(waits);
             return Some(());
-        }
-        if let Some(queues) = self.queues.filter(|_| slot.head.state == SlotState::Active) {
-            queues.add_zeros_after_earlier_lives(table, slot);
         }
         // Makes room for other services, so that a flood does not cost them their detail.
         let ends_early = !is_overflow
@@ -200,6 +200,7 @@ impl<S: SampleSink> Run<'_, S> {
             || self.is_last
             || !table.is_live()
             || self.evicted.contains(&(index, number))
+            || !is_overflow && table.has_evicted_value(slot.labels(), limiter)
             || is_saturated(slot, &table.schema)
         {
             // An earlier collection has written the last values of an idle slot.

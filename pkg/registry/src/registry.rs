@@ -195,13 +195,11 @@ impl Registry {
         stats
     }
 
-    /// Returns whether a collection has to come before the series are saved or scraped, because settings have changed.
+    /// Returns whether a collection has to come before the series are saved or scraped: settings have ended some or
+    /// begun others, or a series has begun again of which scrapers still lack the last value.
     pub fn has_pending_changes(&self) -> bool {
-        self.tables
-            .lock()
-            .list
-            .iter()
-            .any(Table::has_pending_changes)
+        let tables = self.tables.lock();
+        tables.list.iter().any(Table::has_pending_changes) || self.unscraped.lacks_zeros(&tables)
     }
 
     // Restarts and clusters

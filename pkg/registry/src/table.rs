@@ -268,6 +268,10 @@ impl Table {
     /// Frees ended slots that have not restarted. No lane may refer to them. Returns whether this
     /// makes room for label values that the limit rejected.
     pub(crate) fn free_ended(&mut self, limiter: &mut Limiter) -> bool {
+        self.retired_for = match self.is_live() {
+            true => 0,
+            false => self.retired_for.saturating_add(1),
+        };
         let mut is_value_free = false;
         self.slots.free_ended(|slot| {
             if !slot.head.is_overflow && self.schema.limits_labels() {
@@ -334,11 +338,6 @@ impl Table {
     pub(crate) fn advance_removal(&mut self) {
         // Every `TableId`, which is needed to add to the table, holds a reference to the schema.
         let is_held = Arc::strong_count(&self.schema) > 1;
-        self.retired_for = if self.is_live() {
-            0
-        } else {
-            self.retired_for.saturating_add(1)
-        };
         match self.phase {
             Phase::Live | Phase::Removed => {}
             _ if is_held || !self.slots.is_empty() || self.retired_for < LATE_COLLECTIONS => {

@@ -4,8 +4,9 @@
 //! queue for each label set. A scrape shows the first entry of a series instead of its live value, until all
 //! scrapers have had it. The zero of a new label set needs no entry, because its start time tells that it is new.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use model::{LabelSet, LabelSetBuf};
 use parking_lot::Mutex;
@@ -22,6 +23,9 @@ use crate::tables::Tables;
 
 /// The round of an entry that has not been the first of its queue yet.
 const NOT_SHOWN: i64 = i64::MAX;
+
+/// The most entries of a label set. If settings change faster than scrapers come, these miss further counts.
+const MAX_ENTRIES: usize = 16;
 
 /// What all scrapers of a tenant have got. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +46,8 @@ pub(crate) struct Unscraped {
     pub(crate) entries: Mutex<Tables>,
     /// `None` while the tenant has no scrapers.
     scraped: Mutex<Option<Scraped>>,
+    /// Whether a scrape has come between a change of settings and its collection.
+    is_too_late: AtomicBool,
 }
 
 /// The kind of an entry.
@@ -63,10 +69,16 @@ impl Unscraped {
         *self.scraped.lock() = scraped;
     }
 
-    /// Returns the queues for a collection; `None` if the tenant has no scrapers.
+    /// Lets the next collection add no entries. A scraper may have newer values already, and would count them twice.
+    pub(crate) fn note_early_scrape(&self) {
+        self.is_too_late.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the queues for a collection, if it has to add entries.
     pub(crate) fn queues(&self) -> Option<Queues<'_>> {
+        let is_too_late = self.is_too_late.swap(false, Ordering::Relaxed);
         let (entries, scraped) = (&self.entries, (*self.scraped.lock())?);
-        Some(Queues { entries, scraped })
+        (!is_too_late).then_some(Queues { entries, scraped })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -89,36 +101,8 @@ impl Unscraped {
         let (mut waiting, mut has_changed) = (HashSet::new(), false);
         for table in &mut *list {
             for number in 0..table.slots.len() {
-                let Some(entry) = table.slots.active(number..number + 1).next() else {
-                    continue;
-                };
-                let labels = hash_labels(entry.labels().as_bytes());
-                if waiting.contains(&labels) {
-                    continue;
-                }
-                let is_shown = entry.head.updated_ms <= scraped.round
-                    && entry.head.started_ms <= scraped.started_until_ms;
-                let mut parts = table.schema.parts();
-                let is_zero = entry.is_empty()
-                    && parts.any(|(column, part)| entry.is_collected(column, part));
-                let Some(mut entry) = table.slots.get_mut(number) else {
-                    continue;
-                };
-                has_changed |= is_shown;
-                if is_shown && !is_zero {
-                    entry.end();
-                    continue;
-                }
-                if is_shown {
-                    // A zero has stood in for a live value. It stays without its parts until that is shown, too.
-                    table
-                        .schema
-                        .parts()
-                        .for_each(|(column, part)| entry.clear_part(column, part));
-                    entry.head.updated_ms = NOT_SHOWN;
-                }
-                entry.head.updated_ms = entry.head.updated_ms.min(round);
-                waiting.insert(labels);
+                has_changed |=
+                    advance_entry(table, number, (scraped, round), &mut waiting) == Some(true);
             }
             table.slots.free_ended(|_| {});
         }
@@ -126,14 +110,35 @@ impl Unscraped {
         has_changed
     }
 
-    /// Returns whether a queue ends with a last value. A new life of that series needs a zero after it, which only a
-    /// collection adds.
-    pub(crate) fn awaits_new_lives(&self) -> bool {
+    /// Returns whether a series whose last value waits has begun again. Only a collection adds its zero.
+    pub(crate) fn lacks_zeros(&self, tables: &Tables) -> bool {
         let entries = self.entries.lock();
-        let mut later = HashSet::new();
-        let tables = entries.list.iter().rev();
-        let mut slots = tables.flat_map(|table| table.slots.active(0..table.slots.len()));
-        slots.any(|slot| later.insert(hash_labels(slot.labels().as_bytes())) && !slot.is_empty())
+        let queued = entries
+            .list
+            .iter()
+            .flat_map(|it| it.slots.active(0..it.slots.len()));
+        let mut ended = queued.filter(|entry| !entry.is_empty()).map(Slot::labels);
+        ended.any(|labels| {
+            tables.live().any(|(_, table)| {
+                let slot = table
+                    .slots
+                    .find(table.slots.identity().fingerprint(labels), labels);
+                slot.is_some_and(|slot| {
+                    slot.head.is_in_use() && !new_lives(&entries, table, slot).is_empty()
+                })
+            })
+        })
+    }
+
+    /// Returns the most entries of any label set.
+    pub(crate) fn depth(&self) -> usize {
+        let entries = self.entries.lock();
+        let queued = entries
+            .list
+            .iter()
+            .flat_map(|it| it.slots.active(0..it.slots.len()));
+        let depths = queued.map(|entry| queue_of(&entries, entry.labels()).count());
+        depths.max().unwrap_or(0)
     }
 
     /// Returns a snapshot of all entries; empty if there are none.
@@ -168,53 +173,19 @@ impl Unscraped {
 impl Queues<'_> {
     /// Returns whether all scrapers have the values of a slot.
     pub(crate) fn have_shown(self, table: &Table, slot: Slot<'_>) -> bool {
-        let mut buffer = LabelSetBuf::new();
-        let labels = table
-            .slots
-            .identity()
-            .final_labels(slot.labels(), &mut buffer);
+        let (identity, mut buffer) = (table.slots.identity(), LabelSetBuf::new());
+        let labels = identity.final_labels(slot.labels(), &mut buffer);
         // The two lowest values are no times.
         (END_SOON_MS + 2..self.scraped.counted_before_ms).contains(&slot.head.updated_ms)
             && slot.head.started_ms <= self.scraped.started_until_ms
             && queue_of(&self.entries.lock(), labels).next().is_none()
     }
 
-    /// Adds a zero for the parts of a slot that begin in this collection, if an earlier life waits in the queue.
+    /// Adds a zero for the parts of a slot that begin while the last value of an earlier life waits.
     pub(crate) fn add_zeros_after_earlier_lives(self, table: &Table, slot: Slot<'_>) {
-        let begins = |column: &Column, part| {
-            // The parts of a replaced table that have no counts have moved on.
-            !slot.is_collected(column, part)
-                && !slot.head.omits(column)
-                && (table.is_live() || slot.has_counts(column, part))
-        };
-        if !table
-            .schema
-            .parts()
-            .any(|(column, part)| begins(column, part))
-        {
-            return;
-        }
-        let (entries, mut buffer) = (self.entries.lock(), LabelSetBuf::new());
-        if entries.list.is_empty() {
-            return;
-        }
-        let labels = table
-            .slots
-            .identity()
-            .final_labels(slot.labels(), &mut buffer);
-        // For each part, whether its last entry is a last value.
-        let mut has_ended = HashMap::new();
-        for (_, queued, entry) in queue_of(&entries, labels) {
-            let parts = queued.schema.parts();
-            for (earlier, part) in parts.filter(|(column, part)| entry.is_collected(column, *part))
-            {
-                has_ended.insert((earlier.metric.name.clone(), part), !entry.is_empty());
-            }
-        }
-        drop(entries);
+        let parts = new_lives(&self.entries.lock(), table, slot);
         self.add(Entry::Zero, table, slot, |column, part| {
-            begins(column, part)
-                && has_ended.get(&(column.metric.name.clone(), part)) == Some(&true)
+            parts.contains(&(column.bit, part))
         });
     }
 
@@ -248,6 +219,70 @@ impl Queues<'_> {
     }
 }
 
+/// Removes an entry that all scrapers have had, and returns whether they have. `waiting` has the metrics of earlier
+/// entries that stay, by the hashes of label set and name.
+fn advance_entry(
+    table: &mut Table,
+    number: u32,
+    (scraped, round): (Scraped, i64),
+    waiting: &mut HashSet<(u64, u64)>,
+) -> Option<bool> {
+    let entry = table.slots.active(number..number + 1).next()?;
+    let labels = hash_labels(entry.labels().as_bytes());
+    let parts = table
+        .schema
+        .parts()
+        .filter(|(column, part)| entry.is_collected(column, *part));
+    let metrics: Vec<_> = parts
+        .map(|(column, _)| (labels, hash_labels(column.metric.name.as_bytes())))
+        .collect();
+    let is_first = !metrics.iter().any(|metric| waiting.contains(metric));
+    let is_zero = entry.is_empty() && !metrics.is_empty();
+    let mut entry = table.slots.get_mut(number)?;
+    let is_shown = is_first
+        && entry.head.updated_ms <= scraped.round
+        && entry.head.started_ms <= scraped.started_until_ms;
+    if !is_shown {
+        waiting.extend(metrics);
+        entry.head.updated_ms = if is_first {
+            entry.head.updated_ms.min(round)
+        } else {
+            NOT_SHOWN
+        };
+    } else if is_zero {
+        // It has stood in for a live value, so it stays without its parts until scrapers have had that, too.
+        for (column, part) in table.schema.parts() {
+            entry.clear_part(column, part);
+        }
+        entry.head.updated_ms = round;
+    } else {
+        entry.end();
+    }
+    Some(is_shown)
+}
+
+/// Returns the parts of a slot that have had no sample yet, and whose last entry is the end of an earlier life.
+fn new_lives(entries: &Tables, table: &Table, slot: Slot<'_>) -> Vec<(u8, Part)> {
+    let begins = |(column, part): &(&Column, Part)| {
+        !entries.list.is_empty()
+            && !slot.is_collected(column, *part)
+            && !slot.head.omits(column)
+            // The parts of a replaced table that have no counts have moved on.
+            && (table.is_live() || slot.has_counts(column, *part))
+    };
+    let follows_an_end = |(column, part): &(&Column, Part)| {
+        let (identity, mut buffer) = (table.slots.identity(), LabelSetBuf::new());
+        let mut queue = queue_of(entries, identity.final_labels(slot.labels(), &mut buffer));
+        let last = queue.rfind(|(_, queued, entry)| {
+            let mut columns = queued.schema.columns().iter();
+            columns.any(|it| it.metric.name == column.metric.name && entry.is_collected(it, *part))
+        });
+        last.is_some_and(|(.., entry)| !entry.is_empty())
+    };
+    let parts = table.schema.parts().filter(begins).filter(follows_an_end);
+    parts.map(|(column, part)| (column.bit, part)).collect()
+}
+
 /// Returns the entries of a label set in their order, each with its table and the index of that.
 pub(crate) fn queue_of<'a>(
     entries: &'a Tables,
@@ -265,6 +300,9 @@ fn append(
     (schema, source): (&Schema, Slot<'_>),
     includes: impl Fn(&Column, Part) -> bool,
 ) -> Option<()> {
+    if queue_of(entries, labels).count() >= MAX_ENTRIES {
+        return Some(());
+    }
     let last = queue_of(entries, labels).next_back();
     let first = last.map_or(0, |(index, ..)| index + 1);
     let mut later = entries.list.iter().enumerate().skip(first);

@@ -125,11 +125,6 @@ impl Collector {
         TenantTime::from_ms(self.last_sample_ms.load(Ordering::Relaxed))
     }
 
-    #[cfg(test)]
-    pub(crate) fn last_sample_ms(&self) -> i64 {
-        self.last_sample().ms()
-    }
-
     /// Gives all further samples a timestamp after this one.
     pub(crate) fn start_series_after(&self, last: TenantTime) {
         self.last_sample_ms.fetch_max(last.ms(), Ordering::Relaxed);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
+use model::ClockState;
 use overrides::TenantConfig;
 use proto::cluster::TenantState;
 
@@ -53,9 +54,14 @@ impl Round {
         let config = instance.config();
         let scraped = instance.scrape_marks.scraped(instance.clock.unix_millis());
         instance.registry().note_scraped(scraped);
-        let is_needed = || instance.needs_collection(!scrapes.is_empty());
+        let is_needed =
+            || instance.clock.state() == ClockState::Trusted && instance.has_pending_changes();
         let kind = kind.or_else(|| is_needed().then_some(CollectionKind::Periodic));
         let collected = kind.and_then(|kind| instance.collect(kind));
+        // Without the time no collection is possible, but scrapes must go on.
+        if collected.is_none() && !scrapes.is_empty() && instance.has_pending_changes() {
+            instance.registry().note_early_scrape();
+        }
         let (has_collected, collected) = (collected.is_some(), collected.unwrap_or_default());
         let round = instance.scrape_marks.next_round();
         instance.registry().advance_unscraped(round);

@@ -149,7 +149,8 @@ impl ScrapeTarget {
                 counted_before_ms: scrape.now_ms,
                 started_until_ms,
             };
-            instance.scrape_marks.note_scraped(group, scraped);
+            let now_ms = instance.clock.unix_millis();
+            instance.scrape_marks.note_scraped(group, scraped, now_ms);
         }
         Some(ScrapedSeries {
             registry,

@@ -111,14 +111,14 @@ impl Registry {
         }
     }
 
-    /// Returns whether any last values or zeros wait for scrapers.
-    pub fn has_unscraped(&self) -> bool {
-        !self.unscraped.is_empty()
+    /// Returns the most last values and zeros that wait for any label set.
+    pub fn unscraped_depth(&self) -> usize {
+        self.unscraped.depth()
     }
 
-    /// Returns whether a collection has to come before a scrape, because a series that has ended may have begun again.
-    pub fn awaits_new_lives(&self) -> bool {
-        self.unscraped.awaits_new_lives()
+    /// Notes a scrape that comes although changes are [pending](Self::has_pending_changes).
+    pub fn note_early_scrape(&self) {
+        self.unscraped.note_early_scrape();
     }
 
     /// Takes over the last values and zeros of the registry that this one replaces, before its own first collection.

@@ -19,27 +19,28 @@ const LEAST_AGE_MS: i64 = 60_000;
 const GAUGE_RATE: f64 = 1.0 / 15_000.0;
 
 impl Tables {
-    /// Returns the label sets that have to end for the limits to hold, by table and slot.
+    /// Returns the label sets that have to end for the limits on series to hold, by table and slot. Those with an
+    /// [evicted value](crate::table::Table::has_evicted_value) have to end, too.
     pub(crate) fn select_evictions(&mut self, now_ms: i64) -> HashSet<(usize, u32)> {
-        let mut evicted = self.beyond_label_limit(now_ms);
-        evicted.extend(self.beyond_series_limit(now_ms));
-        evicted
+        self.evict_label_values(now_ms);
+        self.beyond_series_limit(now_ms)
     }
 
-    /// Lets each label keep its most used values, and returns the label sets with other ones.
-    fn beyond_label_limit(&mut self, now_ms: i64) -> HashSet<(usize, u32)> {
+    /// Lets each label keep only its most used values, if their limit has been lowered.
+    fn evict_label_values(&mut self, now_ms: i64) {
         let names = self.limiter.labels.take_exceeded();
-        let tables = self.list.iter().enumerate().filter(|(_, table)| {
-            !names.is_empty() && table.is_live() && table.schema.limits_labels()
-        });
-        let slots = tables.flat_map(|(index, table)| {
+        let tables = self
+            .list
+            .iter()
+            .filter(|table| !names.is_empty() && table.is_live() && table.schema.limits_labels());
+        let slots = tables.flat_map(|table| {
             let slots = table.counted(0..table.slots.len());
-            slots.map(move |slot| (index, &*table.schema, slot))
+            slots.map(|slot| (&*table.schema, slot))
         });
         let slots: Vec<_> = slots.collect();
         for name in &names {
             let mut rates: BTreeMap<&str, f64> = BTreeMap::new();
-            for (_, schema, slot) in &slots {
+            for (schema, slot) in &slots {
                 // The status is never replaced, so that failures stay distinguishable.
                 let is_limited = |value: &&str| {
                     *value != LABEL_OVERFLOW && !schema.overflow.is_status(name, value)
@@ -54,12 +55,6 @@ impl Tables {
                 .labels
                 .evict(name, ranking.into_iter().map(|(value, _)| value));
         }
-        let evicted = slots
-            .into_iter()
-            .filter(|(.., slot)| self.limiter.labels.is_evicted(slot.labels()));
-        evicted
-            .map(|(index, _, slot)| (index, slot.number))
-            .collect()
     }
 
     /// Lets all label sets apply for admission again, the most used first. So the shares of services apply, too.

@@ -37,6 +37,9 @@ const IDLE_MS: u64 = settings::LONGEST_STALE_MS + 2 * TWO_COLLECTIONS_MS;
 /// The longest time without a scrape in a history that has a scraper, in milliseconds.
 const SCRAPE_INTERVAL_MS: u64 = 60_000;
 
+/// The most last values and zeros of a label set that a history lets wait for its scraper. Their queue has a limit.
+const LONGEST_QUEUE: usize = 6;
+
 /// A time after a stall in which a cluster has its homes again, in milliseconds.
 const TAKEOVER_MS: u64 = 5_000;
 
@@ -229,6 +232,7 @@ impl Run {
             if self.tenants[number].scraped_ms + SCRAPE_INTERVAL_MS < self.deployment.now_ms() {
                 self.scrape(number, false);
             }
+            self.shorten_queues(number, LONGEST_QUEUE);
         }
     }
 
@@ -252,6 +256,17 @@ impl Run {
             tenant.scraped_ms = deployment.now_ms();
         }
         has_series
+    }
+
+    /// Scrapes a tenant until at most `depth` last values and zeros wait for any label set. Returns whether they do.
+    fn shorten_queues(&mut self, number: usize, depth: usize) -> bool {
+        (0..100).any(|_| {
+            let is_short = scraper::state_of(&self.deployment, &self.tenants[number].id).1 <= depth;
+            if !is_short {
+                self.scrape(number, false);
+            }
+            is_short
+        })
     }
 
     /// Scrapes a tenant that is new. Before its first scrape, it cannot know that it has to keep last values.
@@ -324,17 +339,12 @@ impl Run {
         self.check_limits()?;
         self.deployment.wait(IDLE_MS);
         for number in 0..TENANTS {
-            let mut scrapes = 0;
-            while scraper::state_of(&self.deployment, &self.tenants[number].id).1 {
-                scrapes += 1;
-                prop_assert!(scrapes < 200, "last values wait for a scraper for ever");
-                self.scrape(number, false);
-            }
+            prop_assert!(self.shorten_queues(number, 0), "last values wait for ever");
         }
         self.note_reports()?;
         let destination = self.surroundings.destination.lock();
         for Tenant { id, truth, .. } in &self.tenants {
-            prop_assert_eq!(destination.fall(id), None);
+            prop_assert_eq!(destination.fall(id, self.may_lack_samples), None);
             if !self.may_lack_samples {
                 prop_assert_eq!(destination.start_without_zero(id), None);
                 prop_assert_eq!(destination.without_end(id), None);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use model::ClockState;
 use registry::Registry;
 
 use super::{Instance, limits};
@@ -11,14 +10,10 @@ use crate::push::aggregator::Aggregator;
 
 impl Instance {
     /// Returns whether a collection has to come before a state is cut, or before a scrape.
-    pub(crate) fn needs_collection(&self, is_for_scrape: bool) -> bool {
+    pub(crate) fn has_pending_changes(&self) -> bool {
         let aggregator = self.aggregator();
-        let registry = &aggregator.registry;
         self.is_home()
-            && self.clock.state() == ClockState::Trusted
-            && (aggregator.has_outdated_labels()
-                || registry.has_pending_changes()
-                || is_for_scrape && registry.awaits_new_lives())
+            && (aggregator.has_outdated_labels() || aggregator.registry.has_pending_changes())
     }
 
     /// Continues with an empty registry if the external labels have changed: for destinations, these are other

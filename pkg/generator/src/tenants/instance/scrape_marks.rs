@@ -36,7 +36,7 @@ pub(crate) struct ScrapeMarks {
 struct Group {
     /// The mark: the time until which series have started that one of its scrapers may have seen with a value.
     shown_ms: i64,
-    /// The time of its last request, or of the import of its mark.
+    /// The time of its last scrape. Before the first, that of its request or of the import of its mark.
     visited_ms: i64,
     /// What its last scrape has got.
     scraped: Scraped,
@@ -47,7 +47,7 @@ impl ScrapeMarks {
         Some(self.groups.lock().get(&group)?.shown_ms)
     }
 
-    /// Notes the request of a group, and moves its mark forward.
+    /// Moves the mark of a group forward.
     pub(crate) fn advance(&self, group: u64, shown_ms: i64, now_ms: i64) {
         let groups = &mut *self.groups.lock();
         if groups.len() >= MAX_GROUPS && !groups.contains_key(&group) {
@@ -59,17 +59,22 @@ impl ScrapeMarks {
             }
         }
         let group = groups.entry(group).or_insert(Group::new(shown_ms, now_ms));
-        (group.shown_ms, group.visited_ms) = (shown_ms.max(group.shown_ms), now_ms);
+        group.shown_ms = shown_ms.max(group.shown_ms);
     }
 
     /// Notes what a scrape of a group gets.
-    pub(crate) fn note_scraped(&self, group: u64, scraped: Scraped) {
-        if let Some(group) = self.groups.lock().get_mut(&group) {
-            group.scraped = scraped;
+    pub(crate) fn note_scraped(&self, id: u64, scraped: Scraped, now_ms: i64) {
+        for (other, group) in &mut *self.groups.lock() {
+            if *other == id {
+                (group.scraped, group.visited_ms) = (scraped, now_ms);
+            } else if group.scraped == NOTHING {
+                // An imported mark can be from long ago. Its group must not delay one that is here.
+                group.visited_ms = 0;
+            }
         }
     }
 
-    /// Returns what all groups with a recent request have got; `None` if there are none.
+    /// Returns what all groups with a recent visit have got; `None` if there are none.
     pub(crate) fn scraped(&self, now_ms: i64) -> Option<Scraped> {
         let groups = self.groups.lock();
         let recent = groups

@@ -9,7 +9,7 @@ use parking_lot::RwLockWriteGuard;
 use proto::cluster::{ExternalLabels, TenantState};
 use registry::{Registry, RestoreError, Snapshot, SnapshotHeader, SnapshotStats};
 use streams::Positions;
-use telemetry::Expected as _;
+use telemetry::{Expected as _, error_chain};
 
 use super::{Instance, limits, pause_ms};
 use crate::push::deduplication::PushDeduplicator;
@@ -172,11 +172,15 @@ pub(crate) fn restore_series(
     now: CorrectedTime,
 ) -> Result<(Registry, SnapshotStats), RestoreError> {
     let pause_ms = pause_ms(snapshot.header(), state.stream_time_ms, config, now);
+    let tenant = snapshot.header().tenant.clone();
     let (registry, stats) = Registry::restore(limits(config), max_lanes, snapshot, pause_ms)?;
     if let Some(labels) = saved_labels(state) {
         registry.init_external_labels(&labels);
     }
-    registry.restore_unscraped(&state.unscraped)?;
+    if let Err(error) = registry.restore_unscraped(&state.unscraped) {
+        let error = error_chain(&error);
+        tracing::warn!(%tenant, %error, "cannot restore the last values of ended series, so scrapers miss them");
+    }
     Ok((registry, stats))
 }
 

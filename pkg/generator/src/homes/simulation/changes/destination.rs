@@ -185,12 +185,19 @@ impl Destination {
         found.map(|series| format!("{series:?}"))
     }
 
-    /// Describes a counter that falls to a value above 0.
-    pub(super) fn fall(&self, tenant: &TenantId) -> Option<String> {
+    /// Describes a counter that falls to a value above 0. If zeros may be lacking, a restart can look like that.
+    pub(super) fn fall(&self, tenant: &TenantId, may_lack_zeros: bool) -> Option<String> {
         self.find_counter(tenant, |samples| {
-            samples
-                .steps()
-                .any(|(before, next)| next < before && next > 0.0)
+            let falls = |(before, next): (f64, f64)| next < before && next > 0.0;
+            // A staleness marker is no number, so nothing falls from or to it.
+            let mut pairs = samples
+                .points
+                .windows(2)
+                .map(|it| (it[0].value, it[1].value));
+            match may_lack_zeros {
+                true => !samples.is_native && pairs.any(falls),
+                false => samples.steps().any(falls),
+            }
         })
     }
 
@@ -244,7 +251,7 @@ impl Outlet for Recorder {
         let key = (self.node, tenant.clone());
         destination
             .newest_ms
-            .insert(key, instance.collector.last_sample_ms());
+            .insert(key, instance.collector.last_sample().ms());
         if destination.is_down {
             let (copy, _) = HeldSamples::decode(&samples.encode()).unwrap();
             destination.spooled.push((self.node, tenant.clone(), copy));

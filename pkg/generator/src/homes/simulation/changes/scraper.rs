@@ -77,16 +77,16 @@ impl Prometheus {
     }
 }
 
-/// Returns whether the home of a tenant expects a scraper, and whether it has anything that is left for one.
-pub(super) fn state_of(deployment: &Deployment, tenant: &TenantId) -> (bool, bool) {
+/// Returns whether the home of a tenant expects a scraper, and the length of its longest queue for one.
+pub(super) fn state_of(deployment: &Deployment, tenant: &TenantId) -> (bool, usize) {
     let generators = deployment.generators();
     let instances = generators.iter().filter_map(|it| it.tenants.get(tenant));
     let Some(home) = instances.into_iter().find(|it| it.is_home()) else {
-        return (false, false);
+        return (false, 0);
     };
     let is_expected = home
         .scrape_marks
         .scraped(home.clock.unix_millis())
         .is_some();
-    (is_expected, home.registry().has_unscraped())
+    (is_expected, home.registry().unscraped_depth())
 }
