@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use serde_json::json;
 use spanmill_integration::exposition::Labels;
+use spanmill_integration::http::{client, text_of};
 use spanmill_integration::readme::code;
 use spanmill_integration::spanmill::SINGLE_TENANT;
 use spanmill_integration::traces::{Traces, post};
@@ -143,6 +145,73 @@ async fn first_error_is_an_increase_as_by_remote_write() -> anyhow::Result<()> {
     ensure!(created.is_empty(), "{created:?}");
     prometheus.stop().await?;
     spanmill.finish(&[(SINGLE_TENANT, 1)]).await
+}
+
+/// Each change ends series just after they have counted, long before the next scrape.
+#[tokio::test]
+async fn changes_of_settings_lose_no_count_and_double_none() -> anyhow::Result<()> {
+    let config = "overrides: {operator_api: {enabled: true}}";
+    let spanmill = Spanmill::builder().config(config).start().await?;
+    let target = spanmill.api_address();
+    let job = json!({
+        "job_name": "spanmill", "scrape_interval": "1s", "metrics_path": "/metrics/generated",
+        "static_configs": [{"targets": [target]}],
+    });
+    let prometheus = Prometheus::start(&json!({"scrape_configs": [job]}).to_string()).await?;
+    let url = spanmill.admin(&format!("/api/v1/tenants/{SINGLE_TENANT}/overrides"));
+    let mut sent = 0;
+    let mut send = async |count| {
+        let traces =
+            Traces::of_service("shop").spans("pay", count, Duration::from_millis(5), sent + 1);
+        post(&spanmill.otlp_http(), &traces.request(), None)
+            .await?
+            .accepted()?;
+        sent += count;
+        anyhow::Ok(sent)
+    };
+    let counts = async |want: u64| {
+        eventually("all spans in the increases", || async {
+            for names in [".*calls_total", "traces_spanmetrics_latency(_count)?"] {
+                let series = prometheus
+                    .query(&format!("{{__name__=~'{names}'}}[5m]"), None)
+                    .await?;
+                let steps = series
+                    .iter()
+                    .flat_map(|it| it.values.iter().zip(it.values.iter().skip(1)));
+                let increase: f64 = steps
+                    .map(
+                        |((_, before), (_, next))| {
+                            if next < before { *next } else { next - before }
+                        },
+                    )
+                    .sum();
+                ensure!(
+                    increase == want as f64,
+                    "{increase} for {want} spans: {series:?}"
+                );
+            }
+            Ok(())
+        })
+        .await
+    };
+    counts(send(10).await?).await?;
+    for settings in [
+        json!({"processor": {"span_metrics": {"calls_metric_name": "my_calls_total"}}}),
+        json!({"registry": {"external_labels": {"zone": "a"}}}),
+        json!({"generate_native_histograms": "native"}),
+        json!({"processor": {"span_metrics": {"calls_dimensions": ["absent"]}}}),
+    ] {
+        send(50).await?;
+        let body = json!({"settings": {"metrics_generator": settings}});
+        text_of(client().patch(&url).body(body.to_string())).await?;
+        counts(send(70).await?).await?;
+    }
+    // The test has reached the new series, and each scrape was valid.
+    let last = "my_calls_total{zone='a'} and on() traces_spanmetrics_latency{zone='a'}";
+    ensure!(prometheus.query(last, None).await?.len() == 1);
+    ensure!(prometheus.value("min_over_time(up[5m])", None).await? == 1.0);
+    prometheus.stop().await?;
+    spanmill.finish(&[(SINGLE_TENANT, 490)]).await
 }
 
 /// See `docs/internals/threats.md`.

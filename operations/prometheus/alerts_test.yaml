@@ -228,6 +228,7 @@ tests:
       - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="scrapes-failed"}', values: "7x70 _x30 7x139"}
       - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="new"}', values: "_x130 7x110"}
       - {series: 'spanmill_generator_home_spans_lost_total{job="spanmill", instance="restarted"}', values: "7x130 2x109"}
+      - {series: 'spanmill_generator_home_dropped_collections_total{job="spanmill", instance="drops"}', values: "0x130 1x109"}
       - {series: 'spanmill_generator_home_series_rejected_total{job="spanmill", instance="rejects"}', values: "0x130 3x109"}
       - {series: 'spanmill_generator_home_series_rejected_total{job="spanmill", instance="new-rejects"}', values: "_x130 3x110"}
       - {series: 'spanmill_distributor_generator_spans_possibly_lost_total{job="spanmill", instance="old"}', values: "9x240"}
@@ -246,6 +247,7 @@ tests:
         exp_samples:
           - {labels: '{instance="new"}', value: 1}
           - {labels: '{instance="restarted"}', value: 1}
+          - {labels: '{instance="drops"}', value: 1}
           - {labels: '{instance="rejects"}', value: 1}
           - {labels: '{instance="new-rejects"}', value: 1}
       - {expr: ALERTS, eval_time: 120m, exp_samples: []}

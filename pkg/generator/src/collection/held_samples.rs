@@ -4,12 +4,16 @@
 //! the calls of a [`SampleSink`]. It is encoded, because a home that cannot write it passes it on in its final state.
 //! docs/internals/formats.md has the format.
 
+mod summary;
+
 use encoding::{FieldError, Fields, put_bytes, put_number, put_signed, put_varint};
 use model::{
     BucketSpan, Exemplar, HistogramSample, LabelSet, Metadata, MetricType, Point, SampleSink,
     Series,
 };
 use telemetry::Expected as _;
+
+pub(crate) use self::summary::Summary;
 
 const VERSION: u8 = 1;
 
@@ -49,9 +53,6 @@ struct Dictionary<T> {
     next: usize,
 }
 
-/// A sink that finds the time of the oldest sample.
-struct Oldest(i64);
-
 impl HeldSamples {
     pub(crate) fn new(
         external_labels: &[(String, String)],
@@ -87,12 +88,12 @@ impl HeldSamples {
         out
     }
 
-    /// Reads encoded samples, and returns them with the time of the oldest one.
+    /// Reads encoded samples, and returns them with their summary.
     ///
     /// # Errors
     ///
     /// [`FieldError`] if they are damaged, or have an unknown version.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, i64), FieldError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, Summary), FieldError> {
         let mut fields = Fields::new(bytes);
         if fields.byte()? != VERSION {
             return Err(FieldError::OutOfRange);
@@ -113,9 +114,9 @@ impl HeldSamples {
             samples.metrics.values.push(metric);
         }
         samples.calls = fields.rest().to_vec();
-        let mut oldest = Oldest(i64::MAX);
-        samples.try_to_replay(&mut oldest)?;
-        Ok((samples, oldest.0))
+        let mut summary = Summary::default();
+        samples.try_to_replay(&mut summary)?;
+        Ok((samples, summary))
     }
 
     /// Repeats all calls for a sink.
@@ -221,20 +222,6 @@ impl SampleSink for HeldSamples {
         self.put_call(HISTOGRAM, name, "");
         put_list(&mut self.calls, samples, put_histogram);
         put_list(&mut self.calls, exemplars, put_exemplar);
-    }
-}
-
-impl SampleSink for Oldest {
-    fn label_set(&mut self, _: LabelSet<'_>) {}
-
-    fn series(&mut self, _: Series<'_>, points: &[Point], _: Option<Exemplar>) {
-        self.0 = points.iter().fold(self.0, |ms, it| ms.min(it.timestamp_ms));
-    }
-
-    fn histogram(&mut self, _: &str, samples: &[HistogramSample<'_>], _: &[Exemplar]) {
-        self.0 = samples
-            .iter()
-            .fold(self.0, |ms, it| ms.min(it.timestamp_ms));
     }
 }
 
@@ -465,7 +452,7 @@ mod tests {
         let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "held-samples");
         format.check(VERSION.into(), &held.encode()).unwrap();
         for (version, kept) in format.kept().unwrap() {
-            let ((read, oldest_ms), mut got) =
+            let ((read, summary), mut got) =
                 (HeldSamples::decode(&kept).unwrap(), Calls::default());
             read.replay(&mut got);
             assert_eq!(got, want, "{version}");
@@ -473,7 +460,7 @@ mod tests {
                 (&read.external_labels[..], &*read.trace_id_label),
                 (&labels[..], "trace")
             );
-            assert_eq!((read.pushed_ms, oldest_ms), (7, 0));
+            assert_eq!((read.pushed_ms, summary.oldest_ms), (7, 0));
             assert!(HeldSamples::decode(&kept[..kept.len() - 1]).is_err());
         }
     }

@@ -103,12 +103,15 @@ impl Schedule {
             if !tenants.stream_schedule.maintain(&instance, now_ms) {
                 collect(tenants, homes.as_ref(), &tenant, &instance, now);
             }
-            let may_retire = instance.may_retire(*retire_after);
+            let may_retire = |it: &Instance| {
+                it.may_retire(*retire_after) && tenants.outlet.is_delivered(&tenant, it)
+            };
+            let is_unused = may_retire(&instance);
             // An instance is removed only if nothing else refers to it.
             drop(instance);
             // Checked again while no push can start, because one may have arrived since.
-            let ends = |it: &Instance| it.may_retire(*retire_after) && forget(&tenant);
-            if may_retire && tenants.retire_unused(&tenant, ends) {
+            let ends = |it: &Instance| may_retire(it) && forget(&tenant);
+            if is_unused && tenants.retire_unused(&tenant, ends) {
                 metrics.tenants_retired.inc();
                 tracing::debug!(%tenant, "removed an idle tenant from memory");
             }

@@ -62,7 +62,7 @@ impl HomeMetrics {
             ),
             dropped_collections: registry.add(
                 "home_dropped_collections",
-                "Collections whose samples were never sent, because their home was replaced and its successor did not get them",
+                "Collections with first or last samples of series that were never sent, because their home was replaced",
             ),
             spans_lost: registry.add(
                 "home_spans_lost",

@@ -151,11 +151,12 @@ impl SeriesHost<'_> {
             .unwritten
             .iter()
             .map(|bytes| HeldSamples::decode(bytes));
-        let Ok((samples, times)) = decoded.collect::<Result<(Vec<_>, Vec<i64>), _>>() else {
+        let Ok((samples, summaries)) = decoded.collect::<Result<(Vec<_>, Vec<_>), _>>() else {
             self.report_dropped_samples();
             return (Vec::new(), i64::MAX);
         };
-        (samples, times.into_iter().min().unwrap_or(i64::MAX))
+        let times = summaries.iter().map(|summary| summary.oldest_ms);
+        (samples, times.min().unwrap_or(i64::MAX))
     }
 
     fn report_rejected(&self, source: &str, series: u64) {
@@ -404,7 +405,15 @@ impl Host for SeriesHost<'_> {
     fn counts_between(&mut self, earlier: &Bytes, later: &Bytes, spans: u64) -> Option<Bytes> {
         let (earlier, later) = (wire::body(earlier), self.read(later)?);
         // The successor has continued the earlier state, which lacks the samples that this home could not write.
-        if later.unwritten != earlier.unwritten {
+        let continued = registry::Snapshot::open(&earlier.registry[..]);
+        let continued_ms = continued.map_or(0, |it| it.header().last_sample_ms);
+        let mut dropped = later
+            .unwritten
+            .iter()
+            .filter(|it| !earlier.unwritten.contains(it));
+        if dropped
+            .any(|it| HeldSamples::decode(it).is_ok_and(|(_, it)| it.is_loss_after(continued_ms)))
+        {
             self.report_dropped_samples();
         }
         if !later.positions.is_empty() {

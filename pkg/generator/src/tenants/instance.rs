@@ -397,10 +397,9 @@ impl Instance {
         self.collector.append(samples);
     }
 
-    /// Returns whether the instance can be removed without losing anything. That requires that no
-    /// span has come for `after`, every series has ended, all samples are delivered, no span waits
-    /// for its counterpart, and deduplication would not recognize a retry. Always `false` if
-    /// `after` is zero.
+    /// Returns whether the instance can be removed once its samples are delivered. That requires that no span has come
+    /// for `after`, every series has ended, no span waits for its counterpart, and deduplication would not recognize a
+    /// retry. Always `false` if `after` is zero.
     pub(crate) fn may_retire(&self, after: Duration) -> bool {
         let deduplicator = self.deduplicator.as_ref();
         !after.is_zero()
@@ -411,7 +410,6 @@ impl Instance {
             && self.positions.lock().is_empty()
             && self.shadow.load().is_none()
             && self.inspections.is_empty()
-            && self.collector.is_delivered()
     }
 
     /// Returns whether a planned stop saves the tenant's series, so that counters continue after the next

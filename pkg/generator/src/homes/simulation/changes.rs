@@ -6,6 +6,7 @@
 
 mod deployment;
 mod destination;
+mod replaced_home;
 mod scraper;
 mod settings;
 mod traffic;
@@ -77,6 +78,11 @@ enum Event {
     Stall {
         node: usize,
         are_two: bool,
+        millis: u64,
+    },
+    /// The calls of a generator get lost, while it still answers.
+    Mute {
+        node: usize,
         millis: u64,
     },
     /// An outage of the destination begins or ends.
@@ -200,10 +206,12 @@ impl Run {
                 are_two,
                 millis,
             } => {
-                self.disturbed_ms =
-                    self.deployment.now_ms().max(self.disturbed_ms) + millis + TAKEOVER_MS;
-                self.has_had_fault |= self.deployment.is_cluster();
+                self.note_fault(millis);
                 self.deployment.stall(node, are_two, millis);
+            }
+            Event::Mute { node, millis } => {
+                self.note_fault(millis);
+                self.deployment.mute(node, millis);
             }
             Event::Outage { is_down } => self.surroundings.destination.lock().set_down(is_down),
             Event::FormCluster => {
@@ -234,6 +242,11 @@ impl Run {
             }
             self.shorten_queues(number, LONGEST_QUEUE);
         }
+    }
+
+    fn note_fault(&mut self, millis: u64) {
+        self.disturbed_ms = self.deployment.now_ms().max(self.disturbed_ms) + millis + TAKEOVER_MS;
+        self.has_had_fault |= self.deployment.is_cluster();
     }
 
     fn apply_settings(&mut self, tenant: usize) {
@@ -344,7 +357,10 @@ impl Run {
         self.note_reports()?;
         let destination = self.surroundings.destination.lock();
         for Tenant { id, truth, .. } in &self.tenants {
-            prop_assert_eq!(destination.fall(id, self.may_lack_samples), None);
+            // A spool that comes too late can have both the end of a series and its next zero.
+            if destination.rejected.is_empty() {
+                prop_assert_eq!(destination.fall(id, self.may_lack_samples), None);
+            }
             if !self.may_lack_samples {
                 prop_assert_eq!(destination.start_without_zero(id), None);
                 prop_assert_eq!(destination.without_end(id), None);
@@ -385,6 +401,7 @@ fn histories() -> impl Strategy<Value = Vec<Event>> {
         3 => node.clone().prop_map(|node| Event::Restart { node }),
         2 => any::<bool>().prop_map(|is_down| Event::Outage { is_down }),
         2 => (node.clone(), any::<bool>(), 1..40_u64).prop_map(|(node, are_two, tenths)| Event::Stall { node, are_two, millis: 100 * tenths }),
+        1 => (node.clone(), 1..60_u64).prop_map(|(node, tenths)| Event::Mute { node, millis: 100 * tenths }),
         1 => node.prop_map(|node| Event::Crash { node }),
     ];
     prop::collection::vec(event, 1..80)

@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use super::Surroundings;
 use crate::collection::schedule::Schedule;
 use crate::homes::simulation::cluster::{Cluster, GENERATORS, Options, TICK_MS};
+use crate::homes::simulation::network::Traffic;
 use crate::tenants::instance::tests::dependencies;
 use crate::{Dependencies, Generator};
 
@@ -25,7 +26,7 @@ pub(super) struct Deployment {
     /// The schedule of each running generator, by its number.
     schedules: HashMap<usize, Schedule>,
     directory: TempDir,
-    /// The time at which stalled generators continue.
+    /// The time at which stalled or mute generators continue.
     stalls_until_ms: u64,
 }
 
@@ -112,6 +113,16 @@ impl Deployment {
         }
     }
 
+    /// Lets the calls of one generator of a cluster get lost for a time, while the history continues.
+    pub(super) fn mute(&mut self, node: usize, millis: u64) {
+        self.end_stall();
+        if let Generators::Cluster(cluster) = &mut self.generators {
+            self.stalls_until_ms = cluster.now_ms + millis;
+            let cuts = GENERATORS.map(|to| (Traffic::Requests, GENERATORS.start + node, to));
+            cluster.cuts.extend(cuts);
+        }
+    }
+
     fn end_stall(&mut self) {
         self.wait(self.stalls_until_ms.saturating_sub(self.now_ms()));
     }
@@ -135,6 +146,7 @@ impl Deployment {
                     cluster.wait(TICK_MS);
                     if cluster.now_ms >= self.stalls_until_ms {
                         cluster.nodes.iter_mut().for_each(|it| it.is_frozen = false);
+                        cluster.cuts.clear();
                     }
                     for node in &cluster.nodes {
                         let process = node.running().filter(|it| it.closed_ms.is_none());

@@ -195,6 +195,12 @@ impl Change {
         })
     }
 
+    /// Returns the change of a setting to its value at a position.
+    pub(super) fn of(path: &str, value: usize) -> Self {
+        let setting = VARIED.iter().position(|it| it.0 == path).unwrap();
+        Self { setting, value }
+    }
+
     fn value(self) -> Option<Value> {
         values(self.setting).get(self.value).cloned()
     }

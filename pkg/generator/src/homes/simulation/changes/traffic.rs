@@ -53,6 +53,16 @@ impl Burst {
         })
     }
 
+    pub(super) fn one_call(service: u8) -> Self {
+        Self {
+            service,
+            names: 1,
+            fails: false,
+            has_cluster: false,
+            speed: 0,
+        }
+    }
+
     pub(super) fn push(self, tenant: &TenantId, now_ns: u64) -> Push {
         let first_id: u128 = rand::random::<u64>().into();
         let side = |service: &str, is_server: bool| {
