@@ -252,9 +252,9 @@ impl Homes {
         self.state.voter.view().own.has_quorum
     }
 
-    /// Drops the unconfirmed samples of a tenant that is being deleted, because they hold its instance.
+    /// Ends the round of a tenant that is being deleted, because that holds its instance.
     pub(crate) fn release_instance(&self, tenant: &TenantId) {
-        self.with_entry(tenant, |entry| drop(entry.series.take_unwritten()));
+        self.with_entry(tenant, |entry| entry.series.end_round());
     }
 
     /// Deletes the copy and the increments of a tenant that is being deleted.

@@ -138,6 +138,10 @@ impl Adder {
                 }
             }
         }
+        drop(home);
+        if added_parts.len() == source.schema.parts().count() {
+            return;
+        }
         for slot in source.slots.active(0..source.slots.len()) {
             let is_rejected = |part: &_| !added_parts.contains(part);
             self.added.rejected_series += series_with_counts(slot, &source.schema, is_rejected);

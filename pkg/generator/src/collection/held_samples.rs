@@ -119,6 +119,12 @@ impl HeldSamples {
         Ok((samples, summary))
     }
 
+    pub(crate) fn summary(&self) -> Summary {
+        let mut summary = Summary::default();
+        self.replay(&mut summary);
+        summary
+    }
+
     /// Repeats all calls for a sink.
     pub(crate) fn replay(&self, sink: &mut impl SampleSink) {
         // They were recorded by this process, or checked when they were decoded.

@@ -18,7 +18,7 @@ use crate::tenants::instance::Instance;
 /// Samples and scrapes that wait for a safe state. If it is dropped, scrapes fail, and the counts stay in the series.
 #[derive(Debug)]
 pub(crate) struct Round {
-    /// Whether the periodic work for the tenant was due, and whether that has collected any series.
+    /// Whether a collection was due or has run, and whether it has run.
     is_collection: bool,
     has_collected: bool,
     /// The number of series that have ended.
@@ -56,6 +56,7 @@ impl Round {
         instance.registry().note_scraped(scraped);
         let is_needed =
             || instance.clock.state() == ClockState::Trusted && instance.has_pending_changes();
+        let is_due = kind.is_some();
         let kind = kind.or_else(|| is_needed().then_some(CollectionKind::Periodic));
         let collected = kind.and_then(|kind| instance.collect(kind));
         // Without the time no collection is possible, but scrapes must go on.
@@ -66,7 +67,7 @@ impl Round {
         let round = instance.scrape_marks.next_round();
         instance.registry().advance_unscraped(round);
         Self {
-            is_collection: kind.is_some(),
+            is_collection: is_due || has_collected,
             has_collected,
             ended: collected.ended,
             samples: collected.held,

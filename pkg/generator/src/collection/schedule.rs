@@ -22,8 +22,8 @@ const TENANT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// with ten thousand tenants, one is due about every millisecond.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 
-/// How often edges that have waited for too long are expired, in milliseconds.
-const EDGE_EXPIRY_INTERVAL_MS: i64 = 1_000;
+/// How often all instances are checked for expired edges and new external labels, in milliseconds.
+const CHECK_INTERVAL_MS: i64 = 1_000;
 
 /// The time after which a round turns to the tenants that are fed by Kafka, in milliseconds.
 const MAX_ROUND_MS: i64 = 1_000;
@@ -63,7 +63,8 @@ pub(crate) struct Schedule {
     /// Known instances. The references are weak so that an instance can be removed.
     instances: HashMap<TenantId, Weak<Instance>>,
     due: BinaryHeap<Reverse<(i64, TenantId)>>,
-    edges_expired_ms: i64,
+    /// The time of the last check of all instances.
+    checked_ms: i64,
     /// The time of the last round.
     last_round_ms: i64,
 }
@@ -95,7 +96,16 @@ impl Schedule {
         }
         self.last_round_ms = now_ms;
         self.update_tenants(tenants, now_ms);
-        self.expire_edges(now_ms);
+        for (tenant, instance) in self.every_second(now_ms) {
+            instance.waiting_spans().expire();
+            // Spans get the old external labels until a collection, so that does not wait for its interval.
+            if instance.is_home()
+                && instance.aggregator().has_outdated_labels()
+                && let Some(now) = now()
+            {
+                collect(tenants, homes.as_ref(), tenant, &instance, now);
+            }
+        }
         while let Some(now) = now()
             && let Some((tenant, instance)) = self.next_due(clock.corrected_millis())
         {
@@ -144,13 +154,14 @@ impl Schedule {
         }
     }
 
-    /// Expires the edges of all tenants that have waited for too long.
-    fn expire_edges(&mut self, now_ms: i64) {
-        if now_ms.saturating_sub(self.edges_expired_ms) >= EDGE_EXPIRY_INTERVAL_MS {
-            self.edges_expired_ms = now_ms;
-            let instances = self.instances.values().filter_map(Weak::upgrade);
-            instances.for_each(|instance| instance.waiting_spans().expire());
+    /// Returns all instances once a second, and otherwise none.
+    fn every_second(&mut self, now_ms: i64) -> impl Iterator<Item = (&TenantId, Arc<Instance>)> {
+        let is_due = now_ms.saturating_sub(self.checked_ms) >= CHECK_INTERVAL_MS;
+        if is_due {
+            self.checked_ms = now_ms;
         }
+        let instances = is_due.then_some(&self.instances).into_iter().flatten();
+        instances.filter_map(|(tenant, instance)| Some((tenant, instance.upgrade()?)))
     }
 
     fn next_due(&mut self, now_ms: i64) -> Option<(TenantId, Arc<Instance>)> {

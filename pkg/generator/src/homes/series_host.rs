@@ -23,14 +23,17 @@ use crate::time::CorrectedTime;
 /// How long the home remembers the last increments of a helper in a mixed cluster, in milliseconds.
 const APPLIED_MEMORY_MS: i64 = 60 * 60_000;
 
+/// The most collections in a final state.
+const MAX_UNWRITTEN: usize = 6;
+
 /// The state of the host between steps.
 #[derive(Debug, Default)]
 pub(super) struct Series {
     /// Scrapes that wait for the next round.
     pub(super) scrapes: Vec<mpsc::SyncSender<SafeState>>,
     held: Option<Box<Held>>,
-    /// The samples that a former home could not write. The next round has them.
-    inherited: Vec<HeldSamples>,
+    /// The samples of rounds that were given up, also by a former home, oldest first. The next round has them.
+    unwritten: Vec<HeldSamples>,
     applied: Vec<AppliedIncrements>,
     pub(super) targets: SharedTargets,
     /// Whether the series have ended at a stop, and how many they were.
@@ -58,17 +61,12 @@ pub(super) struct SeriesHost<'a> {
 }
 
 impl Series {
-    /// Removes and returns the samples that wait for a quorum, oldest first. The scrapes that wait fail.
-    pub(super) fn take_unwritten(&mut self) -> Vec<HeldSamples> {
+    /// Gives up the round that waits for a quorum. Its scrapes fail, and its samples wait for the next one.
+    pub(super) fn end_round(&mut self) {
         self.scrapes.clear();
-        let mut samples = std::mem::take(&mut self.inherited);
-        samples.extend(
-            self.held
-                .take()
-                .into_iter()
-                .flat_map(|held| held.round.into_samples()),
-        );
-        samples
+        let held = self.held.take().into_iter();
+        self.unwritten
+            .extend(held.flat_map(|held| held.round.into_samples()));
     }
 }
 
@@ -291,16 +289,24 @@ impl Host for SeriesHost<'_> {
         self.homes.state.metrics.taken_over(has_continued);
         *self.series = Series {
             applied: state.unwrap_or_default().applied,
-            inherited,
+            unwritten: inherited,
             ..Series::default()
         };
         Some(has_continued)
     }
 
     fn become_helper(&mut self) -> Option<Snapshot> {
-        let mut unwritten = self.series.take_unwritten();
+        self.series.end_round();
+        let mut unwritten = std::mem::take(&mut self.series.unwritten);
         let home = self.home()?;
         unwritten.extend(Round::begin(&home, None, Vec::new()).into_samples());
+        // The next collection makes up for all other samples.
+        unwritten.retain(|samples| samples.summary().is_loss_after(i64::MAX));
+        // Each home that steps down before its first round adds some, and a larger state makes that more likely.
+        if unwritten.len() > MAX_UNWRITTEN {
+            unwritten.truncate(MAX_UNWRITTEN);
+            self.report_dropped_samples();
+        }
         let (mut state, spans) = home.role().become_helper();
         // The state says that destinations have these zeros and last values. Only a final state has the samples, so a
         // successor that continues it knows that no other home has written them.
@@ -323,7 +329,7 @@ impl Host for SeriesHost<'_> {
             Some(Collection::Regular) | None => None,
         };
         let mut round = Round::begin(&instance, kind, std::mem::take(&mut self.series.scrapes));
-        round.write_first(std::mem::take(&mut self.series.inherited));
+        round.write_first(std::mem::take(&mut self.series.unwritten));
         if kind == Some(CollectionKind::End) {
             (self.series.has_ended, self.series.ended) = (true, round.ended());
         }

@@ -25,7 +25,8 @@ pub const EXCHANGE: &str = "/spanmill.v1.Homes/Exchange";
 /// The time between two ticks.
 pub(super) const TICK: Duration = Duration::from_millis(100);
 
-/// The maximum size of a call, which limits the state of one tenant: some 25 million series.
+/// The maximum size of a call, which limits the state of one tenant: some 25 million series, fewer while last
+/// values wait for scrapers.
 const MAX_REQUEST_BYTES: usize = 256 << 20;
 
 /// How often a stop checks whether other generators have everything.
