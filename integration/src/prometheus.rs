@@ -294,10 +294,19 @@ fn read_series(data: &Value) -> anyhow::Result<Vec<Series>> {
             let values = match (series.get("value"), series.get("histogram")) {
                 (Some(value), _) => vec![read_value(value)?],
                 (None, Some(histogram)) => vec![read_count(histogram)?],
-                (None, None) => list(field(series, "values")?)?
-                    .iter()
-                    .map(read_value)
-                    .collect::<Result<_, _>>()?,
+                (None, None) => match series
+                    .get("histograms")
+                    .filter(|_| series.get("values").is_none())
+                {
+                    Some(range) => list(range)?
+                        .iter()
+                        .map(read_count)
+                        .collect::<Result<_, _>>()?,
+                    None => list(field(series, "values")?)?
+                        .iter()
+                        .map(read_value)
+                        .collect::<Result<_, _>>()?,
+                },
             };
             Ok(Series {
                 labels: read_labels(field(series, "metric")?)?,

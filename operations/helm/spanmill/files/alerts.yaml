@@ -280,6 +280,12 @@ groups:
             or increase(spanmill_generator_home_spans_lost_total[1h])
           ) > 0 or
           sum without () (
+            spanmill_generator_home_dropped_collections_total > 0 and on (job, instance) spanmill_uptime_seconds < 3600
+            or spanmill_generator_home_dropped_collections_total > 0 and count_over_time(spanmill_generator_home_dropped_collections_total[1h])
+              < on (job, instance) group_left () min by (job, instance) (sum_over_time(up{job="spanmill"}[59m] offset 1m))
+            or increase(spanmill_generator_home_dropped_collections_total[1h])
+          ) > 0 or
+          sum without () (
             spanmill_generator_home_series_rejected_total > 0 and on (job, instance) spanmill_uptime_seconds < 3600
             or spanmill_generator_home_series_rejected_total > 0 and count_over_time(spanmill_generator_home_series_rejected_total[1h])
               < on (job, instance) group_left () min by (job, instance) (sum_over_time(up{job="spanmill"}[59m] offset 1m))
