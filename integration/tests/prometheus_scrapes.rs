@@ -207,7 +207,7 @@ async fn changes_of_settings_lose_no_count_and_double_none() -> anyhow::Result<(
         counts(send(70).await?).await?;
     }
     // The test has reached the new series, and each scrape was valid.
-    let last = "my_calls_total{zone='a'} and on() traces_spanmetrics_latency{zone='a'}";
+    let last = "traces_spanmetrics_my_calls_total{zone='a'} and on() traces_spanmetrics_latency";
     ensure!(prometheus.query(last, None).await?.len() == 1);
     ensure!(prometheus.value("min_over_time(up[5m])", None).await? == 1.0);
     prometheus.stop().await?;
