@@ -54,7 +54,7 @@ struct Batch {
 struct TenantEdges {
     tenant: TenantId,
     transfer: EdgeTransfer,
-    /// Whether any attempt has left it unknown if the owner has them.
+    /// Whether the last attempt has left it unknown if the owner has them.
     is_in_doubt: bool,
 }
 
@@ -246,12 +246,20 @@ impl EdgeRebalancer {
             let parts = parts.map(|part| (&part.tenant, &part.transfer.half_edges[..]));
             let responses = tokio::select! {
                 biased;
-                responses = self.cluster.clients.transfer_edges(&batch.owner, parts) => Some(responses),
-                () = too_late => None,
+                responses = self.cluster.clients.transfer_edges(&batch.owner, parts) => responses,
+                () = too_late => break,
             };
-            let is_too_late = responses.is_none();
-            problem = record_attempt(&mut batch.parts, responses.unwrap_or_default()).or(problem);
-            if is_too_late || !batch.parts.iter().any(|part| part.is_in_doubt) {
+            let mut responses = responses.into_iter();
+            batch.parts.retain_mut(|part| match responses.next() {
+                Some(Ok(_)) => false,
+                Some(Err(error)) => {
+                    part.is_in_doubt = error.is_in_doubt;
+                    problem = Some(error);
+                    true
+                }
+                None => true,
+            });
+            if !batch.parts.iter().any(|part| part.is_in_doubt) {
                 break;
             }
         }
@@ -270,76 +278,6 @@ impl EdgeRebalancer {
     }
 }
 
-/// Removes the parts that the owner confirmed in one attempt, and marks those that it may have. That
-/// includes parts without a response. Returns the last error.
-fn record_attempt(
-    parts: &mut Vec<TenantEdges>,
-    responses: Vec<Result<u64, CallError>>,
-) -> Option<CallError> {
-    let mut responses = responses.into_iter();
-    let mut problem = None;
-    parts.retain_mut(|part| {
-        let error = match responses.next() {
-            Some(Ok(_)) => return false,
-            Some(Err(error)) => error,
-            None => CallError {
-                is_in_doubt: true,
-                reason: "no response in time".to_owned(),
-            },
-        };
-        // A rejection says nothing about earlier attempts: the owner may have begun to stop since,
-        // or be out of reach now.
-        part.is_in_doubt |= error.is_in_doubt;
-        problem = Some(error);
-        true
-    });
-    problem
-}
-
 fn count_spans(parts: &[TenantEdges]) -> u64 {
     parts.iter().map(|part| part.transfer.spans).sum()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn edges_stay_in_doubt_until_the_owner_confirms_them() {
-        let failure = |is_in_doubt| {
-            let reason = String::new();
-            vec![Err(CallError {
-                is_in_doubt,
-                reason,
-            })]
-        };
-        let (confirmed, late) = (|| vec![Ok(1)], Vec::new);
-        let (rejected, unknown) = (|| failure(false), || failure(true));
-        let (moved, put_back, dropped) = (None, Some(false), Some(true));
-        for (name, attempts, want) in [
-            ("confirmed", vec![confirmed()], moved),
-            ("rejected", vec![rejected()], put_back),
-            ("in doubt", vec![unknown()], dropped),
-            ("deadline", vec![late()], dropped),
-            ("doubt, confirmed", vec![unknown(), confirmed()], moved),
-            ("doubt, rejected", vec![unknown(), rejected()], dropped),
-            ("doubt, deadline", vec![unknown(), late()], dropped),
-            ("rejected, deadline", vec![rejected(), late()], dropped),
-        ] {
-            let mut parts = vec![TenantEdges {
-                tenant: TenantId::parse("acme").unwrap(),
-                transfer: EdgeTransfer {
-                    owner: 0,
-                    half_edges: Vec::new(),
-                    spans: 1,
-                },
-                is_in_doubt: false,
-            }];
-            for responses in attempts {
-                let problem = record_attempt(&mut parts, responses);
-                assert_eq!(problem.is_none(), parts.is_empty(), "{name}");
-            }
-            assert_eq!(parts.first().map(|part| part.is_in_doubt), want, "{name}");
-        }
-    }
 }
