@@ -248,7 +248,11 @@ async fn agree(what: &str, config: &TenantConfig, bytes: &[u8]) {
     let of_processors = reached.flat_map(|processor| &processor.series);
     let of_resources = explanation.spans.iter().flat_map(|span| &span.series);
     let reached: BTreeSet<String> = of_processors.chain(of_resources).map(scraped).collect();
-    let only_explained: Vec<_> = reached.difference(&scraped_series).collect();
+    // The histogram of an overflow series can lose its room to services that come later. A scrape leaves it out then.
+    let may_be_omitted =
+        |series: &String| series.contains("_count{") && series.contains("metric_overflow");
+    let only_explained = reached.difference(&scraped_series);
+    let only_explained: Vec<_> = only_explained.filter(|it| !may_be_omitted(it)).collect();
     let only_scraped: Vec<_> = scraped_series.difference(&reached).collect();
     assert_eq!((only_explained, only_scraped), (vec![], vec![]), "{what}");
 }
