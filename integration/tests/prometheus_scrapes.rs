@@ -211,7 +211,7 @@ async fn changes_of_settings_lose_no_count_and_double_none() -> anyhow::Result<(
     ensure!(prometheus.query(last, None).await?.len() == 1);
     ensure!(prometheus.value("min_over_time(up[5m])", None).await? == 1.0);
     prometheus.stop().await?;
-    spanmill.finish(&[(SINGLE_TENANT, 490)]).await
+    spanmill.finish_counted(&[(SINGLE_TENANT, 490)]).await
 }
 
 /// See `docs/internals/threats.md`.

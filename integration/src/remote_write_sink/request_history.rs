@@ -1,7 +1,7 @@
 //! Checks that involve several requests: rejected samples must not be sent again, and two requests
 //! in flight must not contain the same series.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
@@ -87,6 +87,9 @@ fn hash(series: &TimeSeries) -> SeriesHash {
 
 /// Requests without a response so far. No two of a tenant may have a series in common, because their
 /// samples could be stored in the wrong order.
+///
+/// A request may begin with the same sample, though. After a hand-over, the next home repeats a request whose response
+/// took more than a second, and a busy destination notices the cancellation too late.
 #[derive(Clone, Debug, Default)]
 pub(super) struct InFlight(Arc<Mutex<Vec<Entry>>>);
 
@@ -94,7 +97,8 @@ pub(super) struct InFlight(Arc<Mutex<Vec<Entry>>>);
 struct Entry {
     number: usize,
     tenant: String,
-    series: HashSet<SeriesHash>,
+    /// The time of the first sample of each series.
+    series: HashMap<SeriesHash, i64>,
     /// Later requests with the same series.
     beside: Vec<usize>,
 }
@@ -115,11 +119,16 @@ impl InFlight {
 
     /// Adds a request.
     pub(super) fn enter(&self, arrival: &Arrival) -> Ticket {
-        let all = arrival.series.iter().map(|(series, _)| hash(series));
-        let series: HashSet<_> = all.collect();
+        let mut series = HashMap::new();
+        for (hash, time) in samples(arrival) {
+            let first = series.entry(hash).or_insert(time);
+            *first = time.min(*first);
+        }
         let mut entries = self.0.lock();
         for entry in entries.iter_mut() {
-            if entry.tenant == arrival.tenant && !entry.series.is_disjoint(&series) {
+            let overtakes =
+                |(hash, first)| entry.series.get(hash).is_some_and(|other| other != first);
+            if entry.tenant == arrival.tenant && series.iter().any(overtakes) {
                 entry.beside.push(arrival.number);
             }
         }

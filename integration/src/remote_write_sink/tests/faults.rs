@@ -209,6 +209,8 @@ async fn concurrent_requests_must_not_share_a_series() {
         send(&sink, vec![series(&[("__name__", "up")], &[(1, 1.0)])]).await;
         send_as(&sink, "other", vec![calls(&[(2, 1.0)])]).await;
         send(&sink, vec![calls(&[(2, 1.0)])]).await;
+        // A repetition cannot overtake its original.
+        send(&sink, vec![calls(&[(1, 1.0), (2, 1.0)])]).await;
         sink.release_held();
     };
     let (response, ()) = tokio::join!(first, others);
