@@ -27,7 +27,7 @@ const NOT_SHOWN: i64 = i64::MAX;
 /// The most entries of a label set. If settings change faster than scrapers come, these miss further counts.
 const MAX_ENTRIES: usize = 16;
 
-/// What all scrapers of a tenant have got. Times are in milliseconds since the Unix epoch.
+/// The progress of a tenant's slowest scraper. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scraped {
     /// Each has had the series of this round, or of a later one.

@@ -26,7 +26,7 @@ pub(crate) struct Round {
     /// Oldest first.
     samples: Vec<HeldSamples>,
     scrapes: Vec<SyncSender<SafeState>>,
-    /// What the scrapes get.
+    /// The answer to the scrapes.
     safe: SafeState,
     /// The positions in streams that become safe.
     positions: Bytes,

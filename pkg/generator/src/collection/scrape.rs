@@ -23,7 +23,7 @@ pub struct ScrapeTarget {
     instance: Arc<Instance>,
 }
 
-/// What one scrape shows.
+/// The series and labels for the response to one scrape.
 #[derive(Debug)]
 pub struct ScrapedSeries {
     /// A copy of the series.

@@ -1,4 +1,4 @@
-//! What a destination would lack without the samples of a collection.
+//! A summary of held samples, which tells whether dropping them loses counts.
 
 use model::{Exemplar, HistogramSample, LabelSet, Point, SampleSink, Series};
 

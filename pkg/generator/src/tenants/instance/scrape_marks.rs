@@ -1,4 +1,4 @@
-//! What the scrapers of a tenant have got. The marks are part of its state.
+//! The progress of a tenant's scrapers. The marks are part of its state.
 //!
 //! A scraper gets a new series as 0 first. A 0 after a value would make it count that value twice. Scrapers with the
 //! same program and name may be one behind a load balancer, so they form a group that shares a mark.
@@ -17,7 +17,7 @@ const MAX_GROUPS: usize = 100;
 /// minutes, so scrapes are at most two minutes apart.
 const PATIENCE_MS: u64 = 150_000;
 
-/// What a group has got before its first scrape here.
+/// The progress of a group before its first scrape on this generator.
 const NOTHING: Scraped = Scraped {
     round: 0,
     counted_before_ms: 0,
@@ -38,7 +38,7 @@ struct Group {
     shown_ms: i64,
     /// The time of its last scrape. Before the first, that of its request or of the import of its mark.
     visited_ms: i64,
-    /// What its last scrape has got.
+    /// The progress after its last scrape.
     scraped: Scraped,
 }
 
