@@ -230,3 +230,16 @@ fn typo_in_a_list_item_is_its_only_problem() {
         }
     }
 }
+
+#[test]
+fn missing_runtime_file_does_not_hide_warnings_about_the_main_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = "metrics_generator:
+  storage: {remote_write: [{url: 'http://127.0.0.1:1', follow_redirects: yes}]}
+overrides: {per_tenant_override_config: DIRECTORY/missing.yaml}";
+    let text = text.replace("DIRECTORY", directory.path().to_str().unwrap());
+    let (problems, warnings) = report(&text, false);
+    assert!(problems.concat().contains("missing.yaml"), "{problems:?}");
+    let want = "metrics_generator.storage.remote_write[0].follow_redirects: has no effect";
+    assert!(warnings.concat().contains(want), "{warnings:?}");
+}

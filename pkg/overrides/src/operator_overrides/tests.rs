@@ -402,3 +402,17 @@ async fn values_that_would_be_misread_are_named() {
         "{error}"
     );
 }
+
+#[tokio::test]
+async fn destination_that_drops_samples_gets_a_warning() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    let destination = json!({
+        "url": "https://destination.invalid",
+        "queue_config": {"retry_on_http_429": false},
+    });
+    let settings = json!({"remote_write": [destination]});
+    let response = process.set(settings, None).await;
+    let want = "remote_write[0].queue_config.retry_on_http_429: is false, which drops samples";
+    assert!(response.warnings.concat().contains(want), "{response:?}");
+}

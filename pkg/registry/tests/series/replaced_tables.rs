@@ -1,5 +1,7 @@
 //! Tables that are retired or replaced when a tenant's settings change.
 
+use spanmill_registry::Scraped;
+
 use super::*;
 
 /// Another zero sample would make a destination count the total again.
@@ -254,4 +256,22 @@ fn counter_that_is_too_large_to_count_begins_again() {
     );
     push(&registry, &table, 6, &[("a", "a", 0.1)]);
     assert_eq!(collect(&registry, 9).last("calls_total{v=a}"), Some(1.0));
+}
+
+#[test]
+fn at_most_16_entries_of_a_label_set_wait_for_a_scraper() {
+    let (registry, mut table) = registry(0);
+    registry.note_scraped(Some(Scraped {
+        round: 0,
+        counted_before_ms: 0,
+        started_until_ms: 0,
+    }));
+    for life in 1..=20 {
+        let now_ms = life * 10_000;
+        push(&registry, &table, now_ms, &[("a", "a", 0.1)]);
+        registry.retire_table(&table);
+        collect(&registry, now_ms + 2_000);
+        table = registry.resume_table(schema(), now_ms + 3_000);
+    }
+    assert_eq!(registry.unscraped_depth(), 16);
 }

@@ -1,5 +1,8 @@
 mod activity;
 
+use std::sync::mpsc;
+use std::time::Instant;
+
 use diagnostics::ActivityMemory;
 use overrides::Processors;
 use prost::Message as _;
@@ -10,6 +13,9 @@ use proto::otlp::trace::{ResourceSpans, ScopeSpans, Span};
 use telemetry::MetricsRegistry;
 
 use super::*;
+use crate::Generator;
+use crate::collection::Round;
+use crate::collection::schedule::Schedule;
 use crate::metrics::GeneratorMetrics;
 
 const MINUTE: u64 = 60_000_000_000;
@@ -223,4 +229,53 @@ fn outdated_inspection_is_removed_at_a_collection() {
     fixture.pass(MINUTE);
     fixture.instance.collect(CollectionKind::Periodic);
     assert!(fixture.instance.may_retire(Duration::from_secs(1)));
+}
+
+fn with_external_label(mut config: TenantConfig) -> Overrides {
+    let labels = &mut config.registry.external_labels;
+    labels.insert("zone".to_owned(), "a".to_owned());
+    Overrides::fixed(config)
+}
+
+#[test]
+fn tenant_with_new_external_labels_is_collected_within_a_second() {
+    let (mut config, clock) = (config(), Clock::manual(NOW));
+    config.registry.collection_interval = Duration::from_secs(3_600);
+    let generator = Generator::new(dependencies(config.clone(), &clock));
+    let tenant = TenantId::parse("acme").unwrap();
+    generator.tenants.with_instance(&tenant, |_| ()).unwrap();
+    let instance = generator.tenants.get(&tenant).unwrap();
+    let has_label = || {
+        let labels = instance.registry().external_labels();
+        labels.iter().any(|(name, _)| name == "zone")
+    };
+    let mut schedule = Schedule::default();
+    schedule.collect_due(&generator, || Some(Instant::now()), |_| false);
+
+    instance.update(&with_external_label(config));
+    assert!(!has_label());
+    clock.set(NOW + MINUTE / 60);
+    schedule.collect_due(&generator, || Some(Instant::now()), |_| false);
+    assert!(has_label());
+}
+
+/// The scraper may have newer values already, and would count the last ones twice.
+#[test]
+fn no_last_values_wait_for_a_scraper_that_came_before_their_collection() {
+    for has_time in [true, false] {
+        let fixture = Fixture::at_rest(&config());
+        let (instance, now_ms) = (&fixture.instance, fixture.clock.unix_millis());
+        instance.scrape_marks.advance(1, 0, now_ms);
+        fixture.push(0);
+        instance.update(&with_external_label(config()));
+        if !has_time {
+            fixture.clock.require_check();
+        }
+        let scrapes = vec![mpsc::sync_channel(1).0];
+        let round = Round::begin(instance, None, scrapes);
+        assert_eq!(round.is_collection(), has_time);
+
+        instance.collect(CollectionKind::Periodic);
+        assert_eq!(instance.registry().unscraped_depth() > 0, has_time);
+    }
 }

@@ -1,8 +1,15 @@
-//! Histories in which a home is replaced while it holds a collection.
+//! Histories in which a home is replaced, or its tenant almost deleted, while it holds a collection.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
 
 use super::settings::Change;
 use super::traffic::Burst;
 use super::{Event, Run};
+use crate::TenantDeletionError;
+use crate::homes::wire;
 
 /// Returns a cluster whose first generator is the home. Its next collection has zeros, and with `renames` last values.
 fn start(renames: bool) -> Run {
@@ -60,4 +67,39 @@ fn home_that_is_cut_off_reports_its_collection_only_if_counts_are_lost() {
         run.check_totals().unwrap();
         assert_eq!(run.reports[0] > 0, renames);
     }
+}
+
+#[test]
+fn final_state_has_at_most_six_collections_and_reports_further_ones() {
+    for (inherited, reports) in [(6, 0), (7, 1)] {
+        let run = start(true);
+        let homes = run.deployment.generators()[0].homes().unwrap();
+        let last = homes.with_tenant(&run.tenants[0].id, run.deployment.now(), |step| {
+            let first = step.host.become_helper().unwrap();
+            let mut state = wire::body(&first.body);
+            state.unwritten = vec![state.unwritten[0].clone(); inherited];
+            let body = Bytes::from(state.encode_to_vec());
+            let has_continued = step.host.become_home(Some(&body), first.last_sample_ms);
+            assert_eq!(has_continued, Some(true));
+            step.host.become_helper().unwrap()
+        });
+        assert_eq!(wire::body(&last.body).unwritten.len(), 6);
+        assert_eq!(run.deployment.reports().0, reports);
+    }
+}
+
+#[test]
+fn refused_deletion_keeps_the_held_samples() {
+    let mut run = start(true);
+    let generator = run.deployment.generators().remove(0);
+    let (tenant, now) = (&run.tenants[0].id, run.deployment.now());
+    let in_use = generator.tenants.get(tenant).unwrap();
+    generator.homes().unwrap().collect(tenant, now);
+    assert!(!in_use.has_pending_changes());
+    let mut deletion = generator.begin_deletion(tenant).unwrap();
+    let ended = deletion.end_series(Duration::ZERO);
+    assert_eq!(ended, Err(TenantDeletionError::InUse));
+    drop((deletion, in_use));
+    run.check_totals().unwrap();
+    assert_eq!(run.reports, [0; 3]);
 }
