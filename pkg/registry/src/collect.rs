@@ -317,8 +317,12 @@ fn is_short_lived(head: &SlotHead) -> bool {
 
 /// Returns whether a count is so large that adding 1 no longer changes it. Its series have to begin again.
 fn is_saturated(slot: Slot<'_>, schema: &Schema) -> bool {
+    let is_large = |cell: &f64| *cell >= MAX_EXACT_COUNT;
+    // Nearly all rows end here. Without a branch for each cell, the compiler compares several at once.
+    if !(slot.row().iter()).fold(false, |found, cell| found | is_large(cell)) {
+        return false;
+    }
     let is_count = |column: &&Column| column.metric.kind != MetricKind::Gauge;
     let mut counts = schema.columns().iter().filter(is_count);
-    let is_large = |cell: &f64| *cell >= MAX_EXACT_COUNT;
     counts.any(|column| cells_at(slot.row(), &column.cells).iter().any(is_large))
 }

@@ -69,7 +69,13 @@ impl<'a, S: SampleSink> SampleWriter<'a, S> {
 
     /// Writes the series of a metric.
     pub(crate) fn write(&mut self, column: &Column) {
-        self.write_parts(column, column.parts());
+        self.sink.metric(column.metric.metadata());
+        if !column.plain_cells().is_empty() {
+            self.plain(column);
+        }
+        if let Some(native) = &column.native {
+            self.native(column, native);
+        }
     }
 
     /// Writes the series of some parts of a metric.
@@ -103,10 +109,18 @@ impl<'a, S: SampleSink> SampleWriter<'a, S> {
             (_, [buckets @ .., sum]) => {
                 let mut count = 0.0;
                 let mut excess = self.excess_exemplars(column);
+                // Few buckets have an exemplar, so most need no search. Cells that share a bit only cost one.
+                let cell_bit = |cell: usize| 1_u64 << (cell % 64);
+                let exemplars = self.exemplars.list(self.head.exemplars);
+                let candidates = exemplars.fold(0, |bits, it| bits | cell_bit(it.cell.into()));
                 for ((le, in_bucket), cell) in
                     column.le.iter().zip(buckets).zip(column.cells.start..)
                 {
                     count += in_bucket;
+                    if candidates & cell_bit(cell) == 0 {
+                        self.cumulative(column.bucket(le), count, zero_ms, None);
+                        continue;
+                    }
                     let mut exemplar = self.exemplar(cell as u16).map(|it| self.in_order(it));
                     // The lowest buckets lose their exemplars. These still count as received, so that
                     // collections free them.

@@ -313,7 +313,7 @@ fn services_beyond_the_reserve_share_series_that_keep_the_status() {
     assert_eq!(destination.increase("requests_failed", &[]), 200.0);
 }
 
-/// The table in docs/troubleshooting/too-many-series.md.
+/// The table in docs/internals/series-limit.md.
 #[test]
 fn reserve_has_room_for_the_documented_number_of_names() {
     for (limit, want) in [

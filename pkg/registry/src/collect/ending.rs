@@ -37,10 +37,13 @@ pub(super) struct Endings {
 impl Endings {
     /// Returns whether a slot has to wait for the next collection, because an older life of one of its series ends
     /// in this one. Destinations reject two samples of a series for one time.
+    #[inline]
     pub(super) fn delays(&mut self, table: &Table, number: u32) -> bool {
-        if self.occupied.is_empty() && table.is_live() {
-            return false;
-        }
+        (!self.occupied.is_empty() || !table.is_live()) && self.occupy(table, number)
+    }
+
+    /// Notes the series of a retired slot. Returns whether an earlier slot had any of them.
+    fn occupy(&mut self, table: &Table, number: u32) -> bool {
         let Some(slot) = table.slots.get(number).filter(|slot| slot.head.is_in_use()) else {
             return false;
         };
