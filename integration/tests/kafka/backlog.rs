@@ -146,9 +146,12 @@ impl<'a> Outage<'a> {
                     .map(|share| (share - 1.0).abs())
                     .fold(0.0, f64::max);
                 eprintln!("{query}: the worst error is {:.1} %", 100.0 * worst);
+                let first = format!("traces_{metric}{{tenant='{tenant}'}}[2m]");
+                let first = self.traffic.prometheus.query(&first, Some(from as f64));
                 ensure!(
                     shares.len() as i64 == end - from + 1 && worst <= max_error,
-                    "{query}: {shares:.2?}"
+                    "{query} from {from}: {shares:.2?}, with the first samples {:?}",
+                    first.await?
                 );
             }
         }

@@ -11,6 +11,7 @@ mod collector;
 mod held_samples;
 mod outlet;
 mod round;
+mod sample_times;
 pub(crate) mod schedule;
 pub(crate) mod scrape;
 pub(crate) mod stream_schedule;

@@ -33,6 +33,8 @@ pub struct EventClock {
     sample_ms: Option<i64>,
     /// The time of the latest batch that was counted.
     counted_ms: i64,
+    /// The time of the earliest batch that was counted since the last collection.
+    first_counted_ms: Option<i64>,
     /// The wall time at which a state was restored, until the clock runs again.
     resumed_ms: Option<i64>,
     min_step_ms: i64,
@@ -100,7 +102,13 @@ impl EventClock {
         let time_ms = self.time_ms.unwrap_or(now_ms);
         let arrival_ms = batch_ms.min(now_ms).max(time_ms);
         self.counted_ms = self.counted_ms.max(arrival_ms);
+        self.first_counted_ms = Some(self.first_counted_ms.unwrap_or(i64::MAX).min(arrival_ms));
         arrival_ms
+    }
+
+    /// Returns the time of the earliest batch that no collection has.
+    pub fn first_counted_ms(&self) -> Option<i64> {
+        self.first_counted_ms
     }
 
     /// Moves towards a watermark. Steps of `min_step_ms` are enough for the caller to catch up.
@@ -186,6 +194,6 @@ impl EventClock {
             // Series that are created from now on must start after this sample.
             self.time_ms = self.time_ms.map(|time_ms| time_ms + 1);
         }
-        self.sample_ms = None;
+        (self.sample_ms, self.first_counted_ms) = (None, None);
     }
 }

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::{Clock, Exemplar, HistogramSample, LabelSet, Metadata, Point, SampleSink, Series};
-use registry::{CollectStats, Collection, Consumer, Registry};
+use registry::{CollectStats, Consumer, Registry};
 use remote_write::{Append, TenantWriter};
 
 use super::held_samples::HeldSamples;
+use super::sample_times::SampleTimes;
 use crate::metrics::TenantMetrics;
 use crate::processors::span_metrics::sanitization_estimate::LabelSetCounter;
 use crate::push::aggregator::Aggregator;
@@ -20,16 +21,6 @@ const EXEMPLAR_SCRAPE_TIMEOUT_MS: i64 = 5 * 60_000;
 
 /// How long Prometheus shows a series after its last sample, in milliseconds.
 const LOOKBACK_MS: u64 = 5 * 60_000;
-
-const MILLIS_PER_MINUTE: i64 = 60_000;
-
-/// Prometheus and other destinations reject samples that are further ahead of their clock than this,
-/// in milliseconds.
-const FAR_AHEAD_MS: i64 = 10 * MILLIS_PER_MINUTE;
-
-/// Mimir drops exemplars that are more than this older than their samples, in milliseconds:
-/// <https://github.com/grafana/mimir/pull/544>.
-const MAX_EXEMPLAR_AGE_MS: i64 = 5 * MILLIS_PER_MINUTE;
 
 /// The kind of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,17 +69,6 @@ pub(crate) struct Collector {
     idle_since_update: AtomicU64,
     /// Whether the last collection is done.
     is_stopped: AtomicBool,
-}
-
-/// The timestamps of a collection, in milliseconds since the Unix epoch.
-#[derive(Debug, PartialEq, Eq)]
-struct SampleTimes {
-    now_ms: i64,
-    /// The time of the zero sample before the first value of a series. It is at the end of the
-    /// previous minute, but after everything that was sent before, and before the value.
-    zero_ms: i64,
-    /// The earliest time of an exemplar: after everything that was sent before.
-    exemplars_from_ms: i64,
 }
 
 /// Receives samples with the same external labels.
@@ -273,7 +253,8 @@ impl Collector {
         let now = WallTime::now(&self.clock).assume_correct();
         if now.ms_since(saved).unsigned_abs() <= LOOKBACK_MS {
             let mut output = self.output(source, labels, 0, CollectionKind::Deletion);
-            let times = SampleTimes::new(self.collection_time().ms(), self.last_sample().ms());
+            let times =
+                SampleTimes::new(self.collection_time().ms(), self.last_sample().ms(), None);
             // All count as idle, because the previous process has written their last values.
             source
                 .registry
@@ -334,7 +315,8 @@ impl Collector {
         metrics: &TenantMetrics,
     ) -> CollectStats {
         let clock_ms = self.collection_time().ms();
-        let times = SampleTimes::new(clock_ms, self.last_sample().ms());
+        let first_record_ms = self.stream_clock.get().and_then(|it| it.first_counted_ms());
+        let times = SampleTimes::new(clock_ms, self.last_sample().ms(), first_record_ms);
         let now_ms = times.now_ms;
         let stale_ms = stale_ms(&source.config);
         let scraped_ms = self.last_scrape_ms.load(Ordering::Relaxed);
@@ -358,43 +340,6 @@ impl Collector {
         // Not `fetch_max`: the time must be able to return from a clock that was far ahead.
         self.last_sample_ms.store(now_ms, Ordering::Relaxed);
         collected
-    }
-}
-
-impl SampleTimes {
-    /// Returns timestamps that no series has used yet, even if the clock stands still or has been
-    /// set back. The exception: if the clock was far ahead at the last collection, destinations have
-    /// rejected those samples, so their time is ignored.
-    fn new(clock_ms: i64, last_ms: i64) -> Self {
-        let last_ms = if last_ms > clock_ms + FAR_AHEAD_MS {
-            0
-        } else {
-            last_ms
-        };
-        // A series that begins and ends in this collection needs three timestamps: zero, value and marker.
-        let now_ms = clock_ms.max(last_ms + 3);
-        let end_of_last_minute = now_ms - now_ms.rem_euclid(MILLIS_PER_MINUTE) - 1_000;
-        let zero_ms = end_of_last_minute.max(last_ms + 1).min(now_ms - 2);
-        Self {
-            now_ms,
-            zero_ms,
-            // Without a recent sample, the zero sample makes the same assumption about what the
-            // destination has.
-            exemplars_from_ms: match last_ms >= now_ms - MAX_EXEMPLAR_AGE_MS {
-                true => last_ms + 1,
-                false => zero_ms,
-            },
-        }
-    }
-
-    fn collection<'a>(&self, idle_since_ms: i64, consumers: &'a [Consumer]) -> Collection<'a> {
-        Collection {
-            now_ms: self.now_ms,
-            zero_ms: self.zero_ms,
-            exemplars_from_ms: self.exemplars_from_ms,
-            idle_since_ms,
-            consumers,
-        }
     }
 }
 
@@ -449,53 +394,6 @@ impl SampleSink for Output<'_> {
     fn histogram(&mut self, name: &str, samples: &[HistogramSample<'_>], exemplars: &[Exemplar]) {
         if let Some(sink) = self.sink() {
             sink.histogram(name, samples, exemplars);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn zero_comes_between_the_last_sample_and_the_first_value() {
-        for (now_ms, last_ms, want) in [
-            (125_000, 0, 119_000),
-            (125_000, 118_000, 119_000),
-            (125_000, 119_000, 119_001),
-            (125_000, 124_997, 124_998),
-            (120_000, 0, 119_000),
-        ] {
-            let times = SampleTimes::new(now_ms, last_ms);
-            let got = (times.now_ms, times.zero_ms);
-            assert_eq!(got, (now_ms, want), "{now_ms} {last_ms}");
-        }
-    }
-
-    #[test]
-    fn exemplars_come_after_the_last_sample_and_are_recent() {
-        for (name, last_ms, want) in [
-            ("the usual interval", 590_000, 590_001),
-            ("the longest interval", 305_000, 305_001),
-            ("after a pause", 304_999, 599_000),
-            ("without a sample", 0, 599_000),
-            ("the clock was set back", 700_000, 700_001),
-        ] {
-            let times = SampleTimes::new(605_000, last_ms);
-            assert_eq!(times.exemplars_from_ms, want, "{name}");
-        }
-    }
-
-    #[test]
-    fn clock_that_was_far_ahead_does_not_delay_samples() {
-        let clock_ms = 10_000_000;
-        for (ahead_ms, want) in [
-            (0, clock_ms + 3),
-            (FAR_AHEAD_MS, clock_ms + FAR_AHEAD_MS + 3),
-            (FAR_AHEAD_MS + 1, clock_ms),
-        ] {
-            let times = SampleTimes::new(clock_ms, clock_ms + ahead_ms);
-            assert_eq!(times.now_ms, want, "{ahead_ms}");
         }
     }
 }
