@@ -82,7 +82,7 @@ pub(crate) fn convert(input: &Input<'_>, check: Check<'_>) -> Result<(Yaml, Repo
     let last_key = |path: &str| path.rsplit('.').next().unwrap_or_default().to_owned();
     for warning in &findings.warnings {
         if let Some((subject, _)) = warning.split_once(" has no effect")
-            && let Some((place, path)) = subject.rsplit_once(": ")
+            && let Some((place, path)) = subject.trim_end_matches(':').rsplit_once(": ")
         {
             let note = (
                 last_key(path),

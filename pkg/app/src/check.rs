@@ -46,10 +46,14 @@ pub fn check(options: &Options) -> Report {
 /// [`check`], it does not look at this machine: it opens no files and resolves no host names.
 pub fn check_text(name: &str, text: &str) -> Report {
     match Draft::from_text(name, text, true, &[]) {
-        Ok(draft) => Report {
-            problems: draft.problems,
-            warnings: draft.warnings,
-        },
+        Ok(mut draft) => {
+            let overrides = draft.overrides.iter();
+            (draft.warnings).extend(overrides.flat_map(|it| it.warnings_without_files()));
+            Report {
+                problems: draft.problems,
+                warnings: draft.warnings,
+            }
+        }
         Err(problems) => Report {
             problems,
             warnings: Vec::new(),
@@ -128,8 +132,8 @@ pub(crate) fn examine(draft: Draft, purpose: Purpose) -> Report {
             None => Problem::new("authentication.file", problem.message).at(named_at.clone()),
         }));
     }
-    match overrides.map(|overrides| overrides.inspect()) {
-        Some(Ok(inspected)) => {
+    match overrides.map(|overrides| (overrides.inspect(), overrides)) {
+        Some((Ok(inspected), _)) => {
             warnings.extend(inspected.warnings);
             // An invalid entry of one tenant does not prevent a start.
             if purpose == Purpose::Review {
@@ -141,7 +145,11 @@ pub(crate) fn examine(draft: Draft, purpose: Purpose) -> Report {
                 setting_warnings.extend(warnings::no_metrics(&config, &inspected.overrides));
             }
         }
-        Some(Err(unlocated)) => problems.extend(unlocated),
+        Some((Err(unlocated), overrides)) => {
+            problems.extend(unlocated);
+            // A missing or invalid runtime file must not hide the mistakes of the main file.
+            warnings.extend(overrides.warnings_without_files());
+        }
         None => problems.extend(runtime_file_problems(&root, &config, is_expanded)),
     }
     let setting_warnings = setting_warnings.into_iter();

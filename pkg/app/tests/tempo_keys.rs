@@ -100,8 +100,9 @@ fn each_line_of_the_page_matches_the_program() {
     for (key, example, what) in lines() {
         let text = configuration(key, example);
         let loaded = Loaded::from_text("tempo.yaml", text.clone());
+        let without_effect = |loaded: &Loaded| loaded.overrides.warnings_without_files().len();
         let happens = match &loaded {
-            Ok(loaded) => match loaded.warnings.len() {
+            Ok(loaded) => match loaded.warnings.len() + without_effect(loaded) {
                 0 => "read".to_owned(),
                 1 => "ignored".to_owned(),
                 _ => format!("{:?}", loaded.warnings),

@@ -8,7 +8,6 @@ use std::sync::{Arc, OnceLock};
 use settings::{Content, Entry, Node, Problem, Problems};
 use traceql::pattern::FilterPattern;
 
-use crate::duplicate_dimension_labels::duplicate_labels;
 use crate::ignored_tempo_keys::IgnoredKey;
 use crate::last_valid::SavedEntry;
 use crate::overrides_document::OverridesDocument;
@@ -62,8 +61,6 @@ pub(crate) struct Layer {
     author: Author,
     /// Whether the layer applies to several tenants, whose other layers differ.
     pub(crate) is_shared: bool,
-    /// Warnings about values without effect, for the log.
-    warnings: Vec<String>,
     /// Keeps the patterns that a request has compiled until the generator needs them.
     pub(crate) patterns: Vec<Arc<FilterPattern>>,
     /// The plan that the layer selects. The empty name selects none.
@@ -128,22 +125,16 @@ impl Layer {
                 remove(&mut node, &path);
             }
         }
-        // Warnings have line numbers, so they cannot be reused.
         if let Some(before) = before
-            && before.warnings.is_empty()
             && before.node.has_same_content(&node)
         {
             return problems.or(Self {
                 saved: Arc::clone(&before.saved),
-                ..Self::new(node, path, author, Vec::new())
+                ..Self::new(node, path, author)
             });
         }
-        let checked = check(&node, path, &author, str::to_owned);
-        let warnings = checked.unwrap_or_else(|found| {
-            problems.extend(found);
-            Vec::new()
-        });
-        problems.or(Self::new(node, path, author, warnings))
+        problems.extend(check(&node, path, &author, str::to_owned));
+        problems.or(Self::new(node, path, author))
     }
 
     /// Creates a layer from the tenant settings in the `metrics_generator` block of the
@@ -175,23 +166,10 @@ impl Layer {
         let node = Node::empty(block.place().clone()).with("metrics_generator", generator);
         let node = canonical(node);
         let author = Author::Operator;
-        let written = |path: &str| match path {
-            "metrics_generator.collection_interval" => {
-                "metrics_generator.registry.collection_interval".to_owned()
-            }
-            "metrics_generator.ingestion_time_range_slack" => {
-                "metrics_generator.metrics_ingestion_time_range_slack".to_owned()
-            }
-            path => match path.strip_prefix("metrics_generator.remote_write") {
-                Some(below) => format!("metrics_generator.storage.remote_write{below}"),
-                None => path.to_owned(),
-            },
-        };
-        let warnings = check(&node, "", &author, written)?;
-        Ok(Self::new(node, "", author, warnings))
+        check(&node, "", &author, path_in_process_block).or(Self::new(node, "", author))
     }
 
-    fn new(node: Node, path: &str, author: Author, warnings: Vec<String>) -> Self {
+    fn new(node: Node, path: &str, author: Author) -> Self {
         let name = |plan| settings::decode::<Option<String>>(plan).ok().flatten();
         Self {
             plan: node.get("plan").map(|plan| name(plan).unwrap_or_default()),
@@ -200,7 +178,6 @@ impl Layer {
                 || path.strip_prefix("overrides.") == Some(ALL_TENANTS),
             node,
             author,
-            warnings,
             patterns: Vec::new(),
             lacks_destinations: false,
             saved: Arc::default(),
@@ -243,11 +220,6 @@ impl Layer {
     /// Returns whether the tenant wrote this layer through the API.
     pub(crate) fn is_by_tenant(&self) -> bool {
         matches!(self.author, Author::Tenant(_))
-    }
-
-    /// Returns warnings about values without effect, for the log.
-    pub(crate) fn warnings(&self) -> &[String] {
-        &self.warnings
     }
 
     /// Returns the keys that are always ignored.
@@ -339,18 +311,24 @@ fn merge(base: &mut Node, over: &Node) {
     }
 }
 
-/// Checks a document and returns warnings about values without effect. `written` converts a
-/// canonical path to the path that the user wrote.
-///
-/// # Errors
-///
-/// All problems of the document.
-fn check(
-    node: &Node,
-    prefix: &str,
-    author: &Author,
-    written: impl Fn(&str) -> String,
-) -> Result<Vec<String>, Problems> {
+/// Converts a canonical path to that in the `metrics_generator` block of the configuration.
+pub(crate) fn path_in_process_block(path: &str) -> String {
+    match path {
+        "metrics_generator.collection_interval" => {
+            "metrics_generator.registry.collection_interval".to_owned()
+        }
+        "metrics_generator.ingestion_time_range_slack" => {
+            "metrics_generator.metrics_ingestion_time_range_slack".to_owned()
+        }
+        path => match path.strip_prefix("metrics_generator.remote_write") {
+            Some(below) => format!("metrics_generator.storage.remote_write{below}"),
+            None => path.to_owned(),
+        },
+    }
+}
+
+/// Returns all problems of a document. `written` converts a canonical path to the path that the user wrote.
+fn check(node: &Node, prefix: &str, author: &Author, written: impl Fn(&str) -> String) -> Problems {
     let (document, found) = settings::decode_partly::<OverridesDocument>(node, prefix);
     let mut problems = Problems::new();
     problems.extend(found.into_iter().map(|mut problem| {
@@ -367,28 +345,7 @@ fn check(
         problem.path = full(&problem.path);
         problem.at(place)
     }));
-    let mut warnings = Vec::new();
-    for (index, endpoint) in config.remote_write.iter().enumerate() {
-        for (key, instead) in endpoint.without_effect() {
-            let path = format!("metrics_generator.remote_write[{index}].{key}");
-            let (place, path) = (node.locate(&path), full(&path));
-            warnings.push(format!("{place}: {path} has no effect: {instead}"));
-        }
-        if let Some((key, effect)) = endpoint.queue_config.drops_samples() {
-            let path = format!("metrics_generator.remote_write[{index}].{key}");
-            let (place, path) = (node.locate(&path), full(&path));
-            warnings.push(format!("{place}: {path} {effect}"));
-        }
-    }
-    // Tenants' own documents with duplicate labels are rejected, so no warning is needed.
-    if !matches!(author, Author::Tenant(_)) {
-        let same = duplicate_labels(&node.to_json()).into_iter();
-        warnings.extend(same.map(|Problem { path, message, .. }| {
-            let (place, path) = (node.locate(&path), full(&path));
-            format!("{place}: {path} {message}; the last one is used")
-        }));
-    }
-    problems.or(warnings)
+    problems
 }
 
 /// Returns the document with each key under its canonical name and path, and `{}` for blank blocks.

@@ -12,7 +12,8 @@ use settings::{Node, Place, Problem, Problems};
 
 use crate::config::OverridesConfig;
 use crate::current_overrides::Overrides;
-use crate::layer::Layer;
+use crate::layer::{Layer, path_in_process_block};
+use crate::likely_mistakes::in_layer_alone;
 use crate::metrics::OverridesMetrics;
 use crate::named_secrets::{NamedSecret, SecretValues};
 use crate::operator_layer::OperatorRules;
@@ -115,13 +116,23 @@ impl OverridesSources {
         self
     }
 
-    /// Returns warnings about settings without effect, for the log.
+    /// Returns warnings about the keys that are always ignored, for the log.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         let layers = [(&self.process, ""), (&self.defaults, "overrides.defaults")];
-        layers.into_iter().flat_map(|(layer, path)| {
-            let ignored = layer.ignored().into_iter().map(|key| key.warning(path));
-            layer.warnings().iter().cloned().chain(ignored)
-        })
+        layers
+            .into_iter()
+            .flat_map(|(layer, path)| layer.ignored().into_iter().map(|key| key.warning(path)))
+    }
+
+    /// Returns those warnings of [`inspect`](Self::inspect) about the main file that need no other file.
+    pub fn warnings_without_files(&self) -> Vec<String> {
+        let process = in_layer_alone(&self.process).into_iter();
+        let process = process.map(|it| (path_in_process_block(&it.path), it));
+        let defaults = in_layer_alone(&self.defaults).into_iter();
+        let defaults = defaults.map(|it| (format!("overrides.defaults.{}", it.path), it));
+        let all = process.chain(defaults);
+        all.map(|(path, it)| Problem { path, ..it }.summary())
+            .collect()
     }
 
     /// Moves keys of Tempo's flat overrides format, in the `overrides` block or its `defaults`, to

@@ -5,6 +5,7 @@
 
 mod amounts;
 mod attribute_names;
+mod destinations;
 mod filters;
 mod relabel_rules;
 mod removals;
@@ -16,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use settings::{Content, Node, Place, Problem, Problems};
 
+use crate::duplicate_dimension_labels::duplicate_labels;
 use crate::layer::{Layer, keys};
 use crate::layer_stack::deciding_entry;
 use crate::overrides_document::OverridesDocument;
@@ -48,9 +50,24 @@ pub(crate) fn between(layer: &Layer, below: &[&Layer], above: &[&Layer]) -> Prob
     linter.removals();
     linter.amounts();
     linter.attribute_names();
+    linter.duplicate_labels();
+    linter.destinations();
     linter.filters();
     linter.relabel_rules();
     linter.unused_settings();
+    linter.warnings
+}
+
+/// Returns the warnings about a layer's destinations and duplicate labels, which depend on no other layer.
+pub(crate) fn in_layer_alone(layer: &Layer) -> Problems {
+    let mut linter = Linter {
+        layer,
+        below: &[],
+        above: &[],
+        warnings: Problems::new(),
+    };
+    linter.duplicate_labels();
+    linter.destinations();
     linter.warnings
 }
 
@@ -113,6 +130,18 @@ impl<'a> Linter<'a> {
     /// Returns the value of a key after all layers; `None` for the built-in default.
     fn effective<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
         settings::decode(strongest_value(self.layers(), path)?).ok()
+    }
+
+    fn duplicate_labels(&mut self) {
+        if self.get(SPAN_METRICS).is_none() {
+            return;
+        }
+        let node = self.layer.node();
+        for Problem { path, message, .. } in duplicate_labels(&node.to_json()) {
+            let place = node.locate(&path).clone();
+            let warning = Problem::new(path, format!("{message}; the last one is used"));
+            self.warnings.push(warning.at(place));
+        }
     }
 
     fn warn(&mut self, setting: &Setting<'_>, message: impl Into<String>) {

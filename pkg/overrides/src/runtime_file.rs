@@ -146,9 +146,8 @@ impl RuntimeFile {
         }
     }
 
-    /// Prepares a layer for use, and collects warnings about its keys without effect.
+    /// Prepares a layer for use, and collects warnings about its ignored keys.
     fn take(&mut self, layer: Layer, path: &str) -> Arc<Layer> {
-        self.warnings.extend_from_slice(layer.warnings());
         if let Some(entry) = layer.entry(RATE_STRATEGY) {
             self.warnings.push(format!(
                 "{}: {path}.ingestion.rate_strategy is ignored: it is the same for all tenants, \

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use model::TenantId;
 use settings::{Problem, Problems};
 
-use crate::layer::{Layer, keys};
+use crate::layer::{Layer, keys, path_in_process_block};
 use crate::layer_stack::{LayerName, NamedLayer, deciding_entry};
 use crate::runtime_file::ALL_TENANTS;
 use crate::snapshot::{Snapshot, merged};
@@ -303,7 +303,11 @@ impl<'a> Subject<'a> {
         };
         let place = problem.place.as_ref();
         let place = place.unwrap_or_else(|| layer.node().locate(&problem.path));
-        let parts = [above.as_str(), &problem.path].into_iter();
+        let path = match name {
+            LayerName::Process => path_in_process_block(&problem.path),
+            _ => problem.path.clone(),
+        };
+        let parts = [above.as_str(), &path].into_iter();
         SettingWarning {
             tenant: tenant.cloned(),
             plan: plan.map(str::to_owned),

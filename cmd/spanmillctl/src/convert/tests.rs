@@ -66,8 +66,29 @@ fn check_config_accepts_the_results_for_collectors_without_warnings() {
 }
 
 #[test]
+fn convert_leaves_out_keys_of_destinations_without_effect() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let tempo = "metrics_generator:
+  storage:
+    remote_write:
+      - url: http://h
+        send_exemplars: false
+        queue_config:
+          capacity: 1
+          max_shards: 7
+";
+    std::fs::write(&file, tempo).unwrap();
+    let name = file.path().to_str().unwrap();
+    let Conversion { config, .. } = convert(&sample(Program::Tempo, name)).unwrap();
+    let settings = config.lines().filter(|it| !it.trim().starts_with('#'));
+    let settings: String = settings.collect();
+    let kept = ["send_exemplars", "capacity", "max_shards"].map(|key| settings.contains(key));
+    assert_eq!(kept, [false, false, true], "{config}");
+}
+
+#[test]
 fn convert_keeps_retry_on_http_429_and_warns_like_check_config() {
-    const WARNING: &str = "queue_config.retry_on_http_429 is false, which drops samples";
+    const WARNING: &str = "queue_config.retry_on_http_429: is false, which drops samples";
     let alloy = include_str!("../../../migration/testdata/alloy-full.alloy");
     for (value, warnings) in [(true, 0), (false, 1)] {
         let tempo = format!(

@@ -325,11 +325,11 @@ overrides:
 ",
     );
     assert_eq!(
-        loaded.warnings,
+        loaded.overrides.inspect().unwrap().warnings,
         [
-            "config.yaml:1:90: metrics_generator.storage.remote_write[0].follow_redirects has no \
+            "config.yaml:1:90: metrics_generator.storage.remote_write[0].follow_redirects: has no \
              effect: redirects are never followed",
-            "config.yaml:3:88: overrides.defaults.metrics_generator.remote_write[0].round_robin_dns \
+            "config.yaml:3:88: overrides.defaults.metrics_generator.remote_write[0].round_robin_dns: \
              has no effect: a name's addresses are tried in the order in which the system gives them",
         ]
     );

@@ -372,7 +372,7 @@ fn warns_of_dimensions_with_equal_labels() {
     assert_eq!(
         snapshot.warnings,
         [
-            "r.yaml:1:85: overrides.a.metrics_generator.processor.span_metrics.dimensions[2] \
+            "r.yaml:1:85: overrides.a.metrics_generator.processor.span_metrics.dimensions[2]: \
              results in the label a_b, which dimensions[0] has already; the last one is used"
         ]
     );

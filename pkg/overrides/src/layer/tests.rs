@@ -139,28 +139,6 @@ fn destination_problems_have_the_written_path() {
 }
 
 #[test]
-fn warns_of_keys_without_effect_with_their_position() {
-    let warned = layer(
-        "metrics_generator: {remote_write: [{url: 'http://a'}, {url: 'http://b', follow_redirects: yes}]}",
-    );
-    assert_eq!(
-        warned.warnings(),
-        [
-            "overrides.yaml:1:91: overrides.acme.metrics_generator.remote_write[1].follow_redirects \
-             has no effect: redirects are never followed"
-        ]
-    );
-    let warned = process("storage: {remote_write: [{url: 'http://b', send_exemplars: no}]}");
-    assert_eq!(
-        warned.warnings(),
-        [
-            "process.yaml:1:60: metrics_generator.storage.remote_write[0].send_exemplars \
-             has no effect: exemplars are always sent"
-        ]
-    );
-}
-
-#[test]
 fn lists_replace_and_maps_merge() {
     let config = resolved(&[
         layer(

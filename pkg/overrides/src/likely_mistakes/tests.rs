@@ -50,6 +50,20 @@ fn check(block: &str, table: &str) {
 }
 
 #[test]
+fn keys_of_destinations_that_do_nothing_or_drop_samples_are_named() {
+    check(
+        "metrics_generator.remote_write",
+        "
+        url: 'http://b', follow_redirects: yes => follow_redirects: has no effect: redirects are never followed
+        url: 'http://b', send_exemplars: no => send_exemplars: has no effect: exemplars are always sent
+        url: 'http://b', queue_config: {capacity: 1} => capacity: has no effect: the spool is bounded in bytes
+        url: 'http://b', queue_config: {retry_on_http_429: false} => retry_on_http_429: is false, which drops samples when the destination responds with 429; remove the line to keep them on disk and retry
+        url: 'http://b', send_exemplars: yes, queue_config: {retry_on_http_429: true}
+        ",
+    );
+}
+
+#[test]
 fn null_that_removes_something_inherited_is_named() {
     check(
         "",

@@ -88,7 +88,7 @@ impl QueueConfig {
         found
     }
 
-    /// Returns the key that drops samples, with the rest of a warning that begins with its path.
+    /// Returns the key that drops samples, with a warning.
     pub fn drops_samples(&self) -> Option<(&'static str, &'static str)> {
         (!self.retry_on_http_429).then_some((
             "queue_config.retry_on_http_429",
