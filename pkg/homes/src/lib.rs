@@ -6,6 +6,7 @@
 //! States and counts are bytes here; a [`Host`] makes and reads them. Times are durations since any fixed moment,
 //! unless their name ends in `_ms`. docs/internals/home-protocol.md has the rules and the reasons.
 
+mod earlier_versions;
 mod host;
 pub mod limits;
 mod messages;
@@ -20,5 +21,5 @@ pub use messages::{Answer, Increments, Kind, Mark, Outcome, Request, State, Tick
 pub use roster::{Epoch, NodeId, Roster, Voters};
 pub use sample_bound::{SampleBound, SampleBounds};
 pub use tenant::{Counts, Saved, Step, Tenant, Tenure, Vote};
-pub use view::{Peer, View};
+pub use view::{Awaited, Peer, View};
 pub use voting::{Failure, Gossip, Heartbeat, Identity, Phase, Sighting, Stored, Voting};

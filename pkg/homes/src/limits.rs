@@ -10,8 +10,15 @@ pub(crate) const SILENCE: Duration = Duration::from_secs(2);
 pub(crate) const SETTLING: Duration = Duration::from_millis(600);
 /// The delay of a proposal for each generator that may make the same one and has a lower id.
 pub(crate) const PROPOSAL_DELAY: Duration = Duration::from_millis(300);
-/// The time for which no generator must have reached a voter before the majority removes it.
+/// The longest time for one phase of a proposal. Voters write to their disks, which may be slow.
+pub(crate) const MAX_PROPOSAL_TIME: Duration = Duration::from_secs(8);
+/// The time for which a voter must be out of reach before it loses its seat, if three voters remain.
+pub(crate) const SEAT_TIME: Duration = Duration::from_secs(10);
+/// The time for which one of only three voters must be out of reach before it loses its seat.
 pub(crate) const VOTER_ABSENCE: Duration = Duration::from_secs(10 * 60);
+/// How long tenants wait for an absent generator without which their counters would start at 0: a pause or a restart
+/// of a minute, and the time to join again.
+pub const RETURN_TIME: Duration = Duration::from_secs(70);
 /// The longest duration of an epoch. Votes can only be deleted when their epoch is old.
 pub(crate) const EPOCH_DURATION: Duration = Duration::from_secs(60 * 60);
 
@@ -46,6 +53,10 @@ pub(crate) const CLOCK_LEAD_STEP_MS: u64 = 100;
 /// of a gap unfilled.
 pub(crate) const SAMPLE_BOUND_STEP_MS: i64 = 2_000;
 
+/// The number of voters in a cluster of at least as many generators. Any two may fail, or one of three zones.
+pub(crate) const MAX_VOTERS: usize = 5;
+/// The number of voters below which absent ones keep their seats.
+pub(crate) const MIN_VOTERS: usize = 3;
 /// The number of earlier epochs in a roster.
 pub(crate) const MAX_EPOCHS: usize = 24;
 /// The number of earlier homes in the ancestry of a state.

@@ -97,7 +97,7 @@ pub struct Answer {
     pub memory: u64,
     /// The highest term that it knows.
     pub term: u64,
-    /// Another generator that it takes for the home.
+    /// Another generator that it takes for the home. For an accepted claim: the home that has sent `mark`.
     pub home: Option<NodeId>,
     /// From a home: the last version that a quorum has confirmed, or the default before the first.
     pub published: Option<Version>,

@@ -24,7 +24,7 @@ pub struct Epoch {
     pub number: u64,
     /// The generators that vote.
     pub voters: Voters,
-    /// The voter whose half is a quorum. It is only set while the other half is out of reach.
+    /// The voter whose half is a quorum. Only version 0.1.0 sets it, while the other half is out of reach.
     pub casting_vote: Option<NodeId>,
 }
 
@@ -37,7 +37,7 @@ pub struct Roster {
     pub current: Epoch,
     /// The epochs before it, oldest first.
     pub earlier: Vec<Epoch>,
-    /// The distributors that decide which half of the voters gets the casting vote.
+    /// The distributors that decide which half of the voters can choose the next roster.
     pub witnesses: Voters,
 }
 
@@ -77,11 +77,18 @@ impl Roster {
         number < self.earlier.first().unwrap_or(&self.current).number
     }
 
-    /// Returns whether each quorum since an epoch has one of these nodes. Then they know of every write since.
-    pub(crate) fn is_covered_since(&self, number: u64, nodes: &Voters) -> bool {
+    /// Returns the generators that have voted since an epoch, some of them repeatedly.
+    pub(crate) fn voters_since(&self, number: u64) -> impl Iterator<Item = &NodeId> {
+        let epochs = self.epochs().filter(move |epoch| epoch.number >= number);
+        epochs.flat_map(|epoch| epoch.voters.keys())
+    }
+
+    /// Returns whether each quorum since an epoch has a voter for which `knows` holds. Then these voters know of
+    /// every write since.
+    pub(crate) fn is_covered_since(&self, number: u64, knows: impl Fn(&str, u64) -> bool) -> bool {
         let epochs = self.epochs().skip_while(|epoch| epoch.number != number);
         let mut epochs = epochs.peekable();
-        let is_missing = |id: &str, memory| nodes.get(id) != Some(&memory);
+        let is_missing = |id: &str, memory| !knows(id, memory);
         // The voters of an epoch that the roster lacks are unknown, so no answers can cover it.
         epochs.peek().is_some() && epochs.all(|epoch| !epoch.is_quorum(is_missing))
     }
@@ -197,11 +204,8 @@ mod tests {
                 false,
             ),
         ] {
-            assert_eq!(
-                roster(epochs).is_covered_since(1, &nodes(answers)),
-                want,
-                "{name}"
-            );
+            let knows = |id: &str, memory| nodes(answers).get(id) == Some(&memory);
+            assert_eq!(roster(epochs).is_covered_since(1, knows), want, "{name}");
         }
     }
 

@@ -1,8 +1,9 @@
 //! A generator's view of the cluster: what [`Voting`](crate::Voting) tells the state machines of its tenants.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::earlier_versions::lacks_epoch;
 use crate::roster::{NodeId, Roster, Voters};
 use crate::sample_bound::SampleBound;
 
@@ -15,6 +16,8 @@ pub struct View {
     pub own: Peer,
     /// The other generators that answer this one, and get its answers.
     pub peers: BTreeMap<NodeId, Peer>,
+    /// The generators that are out of reach for so short a time that they may only pause or restart.
+    pub awaited: Awaited,
     /// `None` until a new cluster has chosen its voters.
     pub roster: Option<Arc<Roster>>,
     /// Whether this generator has voted for the next roster. Then it no longer votes in the present epoch.
@@ -25,6 +28,15 @@ pub struct View {
     pub is_settled: bool,
     /// The time of the fastest clock when the epoch began. No earlier epoch has a later sample.
     pub horizon_ms: i64,
+}
+
+/// A set of generators that are out of reach.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Awaited {
+    /// These.
+    Only(BTreeSet<NodeId>),
+    /// All but these. A new process does not know which generators have stopped with the previous one.
+    AllBut(BTreeSet<NodeId>),
 }
 
 /// A generator that is within reach.
@@ -44,10 +56,16 @@ pub struct Peer {
     pub lost_marks: SampleBound,
 }
 
+impl Default for Awaited {
+    fn default() -> Self {
+        Self::Only(BTreeSet::new())
+    }
+}
+
 impl View {
     /// Returns the number of the epoch; 0 without a roster, and in a mixed cluster.
     pub fn epoch(&self) -> u64 {
-        let roster = self.roster.as_ref().filter(|_| !self.is_mixed);
+        let roster = self.roster_in_force();
         roster.map_or(0, |roster| roster.current.number)
     }
 
@@ -63,7 +81,7 @@ impl View {
 
     /// Returns a time after which these nodes have the mark of every sample.
     pub(crate) fn covered_after_ms(&self, nodes: &Voters) -> Option<i64> {
-        let roster = self.roster.as_ref().filter(|_| !self.is_mixed)?;
+        let roster = self.roster_in_force()?;
         let lost = |id: &str| Some(&self.generator(id)?.lost_marks);
         // A generator that has crashed later than the others has a higher bound, which may not be needed.
         let bounds = nodes.keys().filter_map(|id| Some(lost(id)?.until_ms));
@@ -82,7 +100,7 @@ impl View {
     /// Returns whether this generator votes on requests of an epoch. Those of a mixed cluster have none.
     pub(crate) fn votes_in(&self, epoch: u64) -> bool {
         let current = self.roster.as_ref().map(|roster| roster.current.number);
-        epoch == 0 || current == Some(epoch) && !self.is_sealed
+        lacks_epoch(epoch) || current == Some(epoch) && !self.is_sealed
     }
 
     /// Returns whether these nodes are a quorum.
@@ -96,29 +114,54 @@ impl View {
             .is_some_and(|roster| roster.current.is_quorum(has))
     }
 
-    /// Returns whether these nodes know of every write since an epoch. A state from a mixed cluster has no epoch,
-    /// and is trusted as that cluster did.
+    /// Returns the generators that have voted since an epoch; `None` if all do, as in a mixed cluster.
+    pub(crate) fn voters_since(&self, epoch: u64) -> Option<BTreeSet<NodeId>> {
+        let roster = self.roster_in_force()?;
+        Some(roster.voters_since(epoch).cloned().collect())
+    }
+
+    /// Returns whether these nodes know of every write since an epoch.
     pub(crate) fn is_covered_since(&self, epoch: u64, nodes: &Voters) -> bool {
-        let covers = |roster: &Arc<Roster>| roster.is_covered_since(epoch, nodes);
-        self.is_mixed || epoch == 0 || self.roster.as_ref().is_some_and(covers)
+        self.is_covered_by(epoch, |id, memory| nodes.get(id) == Some(&memory))
     }
 
     /// Returns whether it has a quorum, but the generators within reach may not know of every write since an epoch.
-    /// That follows a crash of the majority.
     pub(crate) fn has_doubt_since(&self, epoch: u64) -> bool {
-        let reached = self.peers.iter().chain([(&self.id, &self.own)]);
-        let reached = reached.map(|(id, peer)| (id.clone(), peer.memory));
         self.own.has_quorum
             && epoch != self.epoch()
-            && !self.is_covered_since(epoch, &reached.collect())
+            && !self.is_covered_by(epoch, |id, memory| self.reaches(id, memory))
+    }
+
+    /// Returns whether there is no doubt since an epoch, or will be none if the awaited generators return with their
+    /// votes. That is false after a crash of the majority.
+    pub(crate) fn expects_proof_since(&self, epoch: u64) -> bool {
+        self.is_covered_by(epoch, |id, memory| {
+            self.reaches(id, memory) || self.awaits(id)
+        })
+    }
+
+    /// Returns whether a generator is out of reach, but may return soon.
+    pub(crate) fn awaits(&self, id: &str) -> bool {
+        self.generator(id).is_none()
+            && match &self.awaited {
+                Awaited::Only(ids) => ids.contains(id),
+                Awaited::AllBut(ids) => !ids.contains(id),
+            }
+    }
+
+    fn reaches(&self, id: &str, memory: u64) -> bool {
+        self.generator(id).is_some_and(|it| it.memory == memory)
+    }
+
+    /// A state from a mixed cluster has no epoch, and is trusted as that cluster did.
+    fn is_covered_by(&self, epoch: u64, knows: impl Fn(&str, u64) -> bool) -> bool {
+        let covers = |roster: &Arc<Roster>| roster.is_covered_since(epoch, knows);
+        self.is_mixed || lacks_epoch(epoch) || self.roster.as_ref().is_some_and(covers)
     }
 
     /// Returns whether an epoch is so old that voters may have deleted their votes of it.
     pub(crate) fn has_dropped(&self, epoch: u64) -> bool {
-        !self.is_mixed
-            && self
-                .roster
-                .as_ref()
-                .is_some_and(|roster| roster.has_dropped(epoch))
+        self.roster_in_force()
+            .is_some_and(|roster| roster.has_dropped(epoch))
     }
 }

@@ -5,10 +5,12 @@
 mod agreement;
 mod gossip;
 mod heartbeat;
+mod links;
 mod next_roster;
+mod seats;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,15 +20,17 @@ use self::agreement::{Acceptor, Proposal};
 pub use self::gossip::{Gossip, Identity, Phase, Sighting};
 pub use self::heartbeat::{Failure, Heartbeat};
 use self::heartbeat::{Link, Status, StatusVersion};
-use crate::limits::{CLOCK_LEAD_STEP_MS, HEARTBEAT_INTERVAL, SETTLING, SILENCE};
+use crate::earlier_versions;
+use crate::limits::{HEARTBEAT_INTERVAL, SETTLING, SILENCE};
 use crate::roster::{NodeId, Roster, Voters};
 use crate::sample_bound::SampleBound;
-use crate::view::View;
+use crate::view::{Awaited, View};
 
 /// A node as a voter, or as a witness if it is no generator.
 ///
-/// After each call, its owner must write [`take_changed`](Self::take_changed) to disk and publish
-/// [`view`](Self::view). Only then may it send the heartbeats that the call has returned.
+/// After each call, its owner must publish [`view`](Self::view) before it sends the heartbeats that the call has
+/// returned. Some are for this node itself. It writes [`take_changed`](Self::take_changed) to disk in the background,
+/// but before it answers a [motion](Heartbeat::has_motion), and before a planned stop.
 #[derive(Debug, Default)]
 pub struct Voting {
     own: Identity,
@@ -40,6 +44,10 @@ pub struct Voting {
     proposal: Option<Proposal>,
     /// Since when another roster is needed, or since the last proposal of one.
     needs_change_since: Option<Duration>,
+    /// The further time for each phase of a proposal. It grows while proposals fail (a back-off).
+    extra_patience: Duration,
+    /// When each generator was last within reach, until that is longer ago than `RETURN_TIME`.
+    last_reached: BTreeMap<NodeId, Duration>,
     /// The highest round of a ballot that this node has seen.
     highest_round: u64,
     epoch_since: Duration,
@@ -69,6 +77,10 @@ impl Voting {
             own,
             stored,
             now_ms,
+            view: Arc::new(View {
+                awaited: Awaited::AllBut(BTreeSet::new()),
+                ..View::default()
+            }),
             ..Self::default()
         };
         voting.update_view();
@@ -115,6 +127,7 @@ impl Voting {
             status,
             is_brief,
             seen,
+            clock_ms,
             roster,
             motion,
             ..
@@ -124,10 +137,16 @@ impl Voting {
         // Each epoch has its own run of Paxos, so a motion counts only between nodes with the same roster.
         let motion = motion.filter(|_| known == self.roster_id());
         let acceptor = motion.map(|motion| self.vote_on(motion));
-        if let Some(link) = self.links.get_mut(&sender).filter(|_| !is_brief) {
+        if let Some(link) = self.links.get_mut(&sender) {
             // Only answers say which process has the id. Two of them may call.
-            if link.status.incarnation == status.incarnation && link.status.serial < status.serial {
-                link.status = status;
+            if link.status.incarnation == status.incarnation {
+                link.called = self.now;
+                link.record_clock(clock_ms, self.now_ms);
+                if !is_brief && link.status.serial < status.serial {
+                    link.status = status;
+                }
+            } else {
+                link.wake(self.now);
             }
         }
         if has_news {
@@ -182,8 +201,10 @@ impl Voting {
     /// Returns the generators that have not answered for a while, each with the reason.
     pub fn unanswered(&self) -> BTreeMap<NodeId, String> {
         let silent = self.links.iter().filter(|(id, link)| {
-            self.now >= link.heard_until + SILENCE
-                && (self.is_voter(id) || link.status.phase < Phase::Leaving)
+            // A planned stop is no fault, unless the quorum depends on that generator.
+            let is_missed =
+                link.status.phase < Phase::Leaving || self.is_voter(id) && !self.status.has_quorum;
+            is_missed && self.now >= link.heard_until + SILENCE
         });
         silent
             .filter_map(|(id, link)| Some((id.clone(), link.failure.clone()?)))
@@ -210,15 +231,6 @@ impl Voting {
             && self.now >= self.quorum_changed + patience
     }
 
-    /// Returns whether other generators still need the votes of this one, which is about to stop.
-    pub fn is_needed(&self) -> bool {
-        let epoch = self.view.epoch();
-        let is_voter = self.is_voter(&self.own.id);
-        let needs =
-            |peer: &Status| peer.phase < Phase::Finished && (is_voter || peer.proven_epoch < epoch);
-        self.status.has_quorum && self.peers().any(needs)
-    }
-
     fn roster_id(&self) -> Option<(u64, u64)> {
         let roster = self.stored.roster.as_ref()?;
         Some((roster.origin, roster.current.number))
@@ -229,79 +241,6 @@ impl Voting {
             .roster
             .as_ref()
             .is_some_and(|roster| roster.current.voters.contains_key(id))
-    }
-
-    fn heard(&self) -> impl Iterator<Item = &Status> {
-        let links = self
-            .links
-            .values()
-            .filter(|link| self.now < link.heard_until);
-        links.map(|link| &link.status)
-    }
-
-    /// Returns the generators with which calls work in both directions.
-    fn peers(&self) -> impl Iterator<Item = &Status> {
-        // A peer's list can still name the previous process of this node, so the incarnation must match.
-        self.heard()
-            .filter(|peer| peer.hears.get(&self.own.id) == Some(&self.own.incarnation))
-    }
-
-    /// Keeps a link to each generator in the ring, to each voter, and to each generator that still answers.
-    fn update_links(&mut self) {
-        let seen = self
-            .gossip
-            .nodes
-            .iter()
-            .filter(|seen| seen.node.is_generator && seen.can_vote);
-        let voters = self
-            .stored
-            .roster
-            .iter()
-            .flat_map(|roster| roster.current.voters.keys());
-        let wanted: Vec<_> = seen.map(|seen| &seen.node.id).chain(voters).collect();
-        let now = self.now;
-        self.links
-            .retain(|id, link| wanted.contains(&id) || now < link.heard_until);
-        for id in wanted {
-            if *id != self.own.id && !self.links.contains_key(id) {
-                self.links.insert(
-                    id.clone(),
-                    Link {
-                        heard_until: now,
-                        absent_since: now,
-                        ..Link::default()
-                    },
-                );
-            }
-        }
-        let reaching: Vec<_> = self.peers().chain([&self.status]).collect();
-        let is_reached = |id| reaching.iter().any(|peer| peer.reaches.contains(id));
-        let reached: Vec<_> = self.links.keys().map(is_reached).collect();
-        for (link, is_reached) in self.links.values_mut().zip(reached) {
-            // A minority cannot tell who is absent.
-            if is_reached || !self.status.has_quorum {
-                link.absent_since = now;
-            }
-        }
-        for (id, link) in &mut self.links {
-            let mut nodes = self.gossip.nodes.iter();
-            let is_missed = !self.status.reaches.contains(id)
-                && nodes.any(|seen| seen.node.id == *id && seen.is_alive);
-            link.cut_off_at = is_missed.then(|| link.cut_off_at.unwrap_or(now + SETTLING));
-        }
-        let lead_ms = self.clock_lead_ms();
-        if lead_ms.abs_diff(self.stored.clock_lead_ms) > CLOCK_LEAD_STEP_MS {
-            (self.stored.clock_lead_ms, self.has_changed) = (lead_ms, true);
-        }
-    }
-
-    fn clock_lead_ms(&self) -> i64 {
-        // A generator that has not answered this process may be the one with the fastest clock.
-        let leads = self
-            .links
-            .values()
-            .map(|link| link.clock_lead_ms.unwrap_or(self.stored.clock_lead_ms));
-        leads.fold(0, i64::max)
     }
 
     fn adopt_if_better(&mut self, roster: Option<Roster>, has_quorum: bool) {
@@ -322,10 +261,8 @@ impl Voting {
 
     fn adopt(&mut self, roster: Roster) {
         let (epoch, before) = (&roster.current, self.stored.roster.as_ref());
-        let is_news = before.is_none_or(|before| {
-            before.current.casting_vote != epoch.casting_vote
-                || !before.current.voters.keys().eq(epoch.voters.keys())
-        });
+        let is_news =
+            before.is_none_or(|before| !before.current.voters.keys().eq(epoch.voters.keys()));
         // The proposer has reached each new voter, even if no peer of this node does.
         for (id, link) in &mut self.links {
             if !before.is_some_and(|before| before.current.voters.contains_key(id)) {
@@ -334,15 +271,12 @@ impl Voting {
         }
         if is_news && self.own.is_generator {
             let voters = epoch.voters.keys().cloned().collect::<Vec<_>>().join(", ");
-            tracing::info!(
-                voters,
-                casting_vote = epoch.casting_vote,
-                "the voters of the cluster have changed"
-            );
+            tracing::info!(voters, "the voters of the cluster have changed");
         }
         (self.stored.roster, self.stored.acceptor, self.has_changed) =
             (Some(roster), Acceptor::default(), true);
         (self.proposal, self.needs_change_since, self.epoch_since) = (None, None, self.now);
+        self.extra_patience = Duration::ZERO;
         self.horizon_ms = self.now_ms + self.clock_lead_ms().max(self.stored.clock_lead_ms);
     }
 
@@ -387,6 +321,8 @@ impl Voting {
             is_sealed: self.stored.acceptor.is_sealed(),
             has_quorum,
             proven_epoch: self.gossip.proven_epoch,
+            is_retiring: self.gossip.is_retiring,
+            limits_voters: true,
             hears: self
                 .heard()
                 .map(|peer| (peer.id.clone(), peer.incarnation))
@@ -395,37 +331,39 @@ impl Voting {
             lost_marks: self.status.lost_marks.clone(),
         };
         if status != self.status {
+            let concerns_all = status.as_peer() != self.status.as_peer();
+            for (id, link) in &mut self.links {
+                link.send_at = self.now;
+                if concerns_all || status.hears.get(id) != self.status.hears.get(id) {
+                    link.wake(self.now);
+                }
+            }
             self.status = Status {
                 serial: status.serial + 1,
                 ..status
             };
-            self.links
-                .values_mut()
-                .for_each(|link| link.send_at = self.now);
         }
         let generators = self
             .gossip
             .nodes
             .iter()
             .filter(|seen| seen.node.is_generator);
-        let earlier = generators
-            .clone()
-            .filter(|seen| seen.is_alive && !seen.can_vote);
-        peers.extend(earlier.map(|seen| (seen.node.id.clone(), seen.as_peer())));
+        peers.extend(self.gossip.peers_without_a_roster());
         let is_complete = generators
             .map(|seen| &seen.node.id)
             .chain(self.links.keys())
             .all(|id| peers.contains_key(id));
-        // Gossip takes longer than heartbeats to show that a generator is alive.
-        let settling = if is_mixed { SILENCE } else { SETTLING };
+        let settling = earlier_versions::settling_time(is_mixed);
         let shared = self.view.roster.clone();
         let shared = shared
             .filter(|shared| Some((shared.origin, shared.current.number)) == self.status.roster);
+        let roster = shared.or_else(|| roster.cloned().map(Arc::new));
         let view = View {
             id: self.own.id.clone(),
             own: self.status.as_peer(),
+            awaited: self.update_awaited(),
             peers,
-            roster: shared.or_else(|| roster.cloned().map(Arc::new)),
+            roster,
             is_sealed: self.status.is_sealed,
             is_mixed,
             is_settled: is_complete || self.now >= self.quorum_changed + settling,
@@ -435,6 +373,14 @@ impl Voting {
         if view != *self.view {
             self.view = Arc::new(view);
         }
+    }
+
+    /// Returns whether an operator has declared a node dead, and it shows no sign of life.
+    fn is_forgotten(&self, id: &str) -> bool {
+        self.gossip.forgotten.contains_key(id)
+            && id != self.own.id
+            && !self.status.hears.contains_key(id)
+            && self.gossip.nodes.iter().all(|seen| seen.node.id != id)
     }
 
     /// Returns a heartbeat for a node that has the roster `known`, and has `seen` a status of this one.

@@ -140,7 +140,7 @@ impl Process {
     async fn announce_shutdown(&self) {
         self.readiness.enter(Stage::Stopping);
         if let Mode::ClusterGenerator(_, tasks) = &self.mode {
-            tasks.home_calls.homes.prepare_stop();
+            tasks.home_calls.homes.prepare_stop(self.is_permanent());
             // Recorded this early, so a kill during a slow shutdown does not count as a crash.
             record_planned_stop(&self.storage);
         }

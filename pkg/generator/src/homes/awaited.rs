@@ -1,4 +1,6 @@
 //! After a restart of the whole cluster, a generator waits for the others, which have saved their tenants.
+//!
+//! This is only for the files of earlier versions and mixed clusters. Otherwise the votes name the generator to wait for.
 
 use std::time::{Duration, Instant};
 

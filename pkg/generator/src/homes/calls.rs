@@ -137,6 +137,9 @@ impl Homes {
     /// Handles the result of a call.
     pub fn finish(&self, call: Call, response: Result<Bytes, Failure>, now: Instant) {
         let (by, mut tickets) = (&*call.to.id, call.tickets.into_iter());
+        if response.is_err() {
+            self.state.voter.suspect(by, now);
+        }
         let is_refused = response.as_ref().is_err_and(|failure| failure.is_refused);
         let answers = response
             .ok()
@@ -223,8 +226,9 @@ impl Homes {
             _ => None,
         };
         let request = wire::read_request(request)?;
-        let answer =
-            wire::answer(self.with_tenant(&tenant, now, |step| step.answer(sender, request)));
+        let answer = wire::answer(self.with_entry(&tenant, |entry| {
+            entry.answer(self, &tenant, now, (sender, request))
+        }));
         let home = self
             .tenants
             .get(&tenant)

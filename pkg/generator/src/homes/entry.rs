@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use homes::{Event, Host as _, NodeId, Step, Tenant, View};
+use homes::{Answer, Event, Host as _, Kind, NodeId, Request, Step, Tenant, View};
 use model::TenantId;
 use placement::{Placement, Shard};
 
@@ -45,6 +45,11 @@ impl Entry {
     /// Does what is due.
     pub(super) fn tick(&mut self, homes: &Homes, tenant: &TenantId, now: Instant) {
         let has_instance = homes.tenants.get(tenant).is_some();
+        // A voter has an entry for every tenant of the cluster, and must not rank all generators for each.
+        if !has_instance && !self.machine.is_involved() {
+            self.is_removed = self.machine.is_obsolete(&homes.state.voter.view());
+            return;
+        }
         (self.is_quiet, self.is_removed) = self.step(homes, tenant, now, |step| {
             step.tick();
             // Pushes give a helper counts without a step.
@@ -56,6 +61,20 @@ impl Entry {
         });
     }
 
+    /// Answers the request of another generator.
+    pub(super) fn answer(
+        &mut self,
+        homes: &Homes,
+        tenant: &TenantId,
+        now: Instant,
+        (sender, request): (&str, Request),
+    ) -> Answer {
+        let needs_order = !matches!(request.kind, Kind::Mark(_));
+        self.run(homes, tenant, now, needs_order, |step| {
+            step.answer(sender, request)
+        })
+    }
+
     /// Runs a step of the state machine.
     pub(super) fn step<T>(
         &mut self,
@@ -64,10 +83,23 @@ impl Entry {
         now: Instant,
         run: impl FnOnce(&mut Step<'_>) -> T,
     ) -> T {
+        self.run(homes, tenant, now, true, run)
+    }
+
+    fn run<T>(
+        &mut self,
+        homes: &Homes,
+        tenant: &TenantId,
+        now: Instant,
+        needs_order: bool,
+        run: impl FnOnce(&mut Step<'_>) -> T,
+    ) -> T {
         // Read under the tenant's lock, so that no vote in an old epoch follows one in a new epoch.
         let (view, now) = (homes.state.voter.view(), homes.state.voter.time(now));
         self.is_quiet = false;
-        self.update_order(homes, tenant, &view, now);
+        if needs_order {
+            self.update_order(homes, tenant, &view, now);
+        }
         let mut host = SeriesHost {
             instance: homes.tenants.get(tenant),
             series: &mut self.series,

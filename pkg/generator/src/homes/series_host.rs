@@ -198,7 +198,7 @@ impl Host for SeriesHost<'_> {
     fn lacks_processors(&self) -> bool {
         let processors = self.homes.tenants.config_of(self.tenant).processors;
         // Earlier versions do not say whether they have any.
-        !self.view.is_mixed && !processors.iter().any(Processor::makes_series)
+        self.view.lets_unfit_homes_yield() && !processors.iter().any(Processor::makes_series)
     }
 
     fn needs_copy(&self, body: &Bytes) -> bool {

@@ -14,8 +14,11 @@ const START_MS: u64 = 10_000;
 
 impl Homes {
     /// Begins a planned stop, and notes the other generators. If all stop, the next process waits for them.
-    pub fn prepare_stop(&self) {
+    pub fn prepare_stop(&self, is_permanent: bool) {
         let voter = &self.state.voter;
+        if is_permanent {
+            voter.retire();
+        }
         *self.state.generators_before_stop.lock() = voter.view().peers.keys().cloned().collect();
         voter.enter(Phase::Leaving);
     }

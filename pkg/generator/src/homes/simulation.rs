@@ -18,7 +18,7 @@ use std::ops::Range;
 
 use placement::{Member, MemberState, Role};
 
-use self::cluster::{Cluster, Options};
+use self::cluster::{Cluster, GENERATORS, Options};
 use self::scenario::{Scenario, run, run_with_topic, simulate};
 
 const SEEDS: Range<u64> = 0..500;
@@ -53,7 +53,7 @@ enum Bug {
     MovesBeforeDelivery,
     /// Increments are confirmed by a generator that is not the home.
     ConfirmsRejectedIncrements,
-    /// A generator does not wait for the others after all have stopped.
+    /// After a restart, a voter does not know which generator has the state of a tenant.
     DoesNotWaitAfterARestart,
     /// A helper applies the tenant's limit to its own label sets.
     HelperAppliesTheLimit,
@@ -176,6 +176,64 @@ fn home_that_fails_during_its_stop_loses_its_tenant_whatever_happens() {
         let outcome = simulate(Scenario::FailedStop, seed, None, false);
         assert!(outcome.violations.is_empty(), "seed {seed}: {outcome:#?}");
     }
+}
+
+/// Runs a scenario with some seeds, and returns those that fail.
+fn failed_seeds(scenario: Scenario, step: usize) -> Vec<u64> {
+    let failed = seeds().step_by(step).filter_map(|seed| {
+        let outcome = simulate(scenario, seed, None, false);
+        let first = outcome.violations.first()?;
+        println!("seed {seed}: {first}\n  {}", outcome.log.join("\n  "));
+        Some(seed)
+    });
+    failed.collect()
+}
+
+#[test]
+fn without_a_crash_nothing_resets_whatever_happens() {
+    assert_eq!(failed_seeds(Scenario::Stalls, 3), [0_u64; 0]);
+}
+
+#[test]
+fn replaced_generators_leave_no_trace_whatever_happens() {
+    assert_eq!(failed_seeds(Scenario::Replacements, 23), [0_u64; 0]);
+}
+
+#[test]
+fn generator_without_a_seat_gets_no_requests_about_the_tenants_of_others() {
+    let options = Options {
+        pin: "node-1",
+        ..Options::default()
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new(0, options, directory.path());
+    (0..GENERATORS.end).for_each(|number| cluster.start(number));
+    cluster.wait(1_500);
+    cluster.start_sending();
+    cluster.wait(10_000);
+    cluster.requests.fill(0);
+    cluster.wait(10_000);
+    let has_work = |number: &usize| {
+        let homes = cluster.nodes[*number].accepting().unwrap();
+        let entries = homes.entries().into_iter();
+        homes
+            .state
+            .voter
+            .view()
+            .roster
+            .as_ref()
+            .unwrap()
+            .current
+            .voters
+            .contains_key(&format!("node-{number}"))
+            || entries
+                .map(|(_, entry)| entry.lock().machine.copy_bytes())
+                .sum::<usize>()
+                > 0
+    };
+    let (busy, idle): (Vec<_>, Vec<_>) = GENERATORS.partition(has_work);
+    assert!(busy.iter().all(|number| cluster.requests[*number] > 0));
+    assert!(!idle.is_empty() && idle.iter().all(|number| cluster.requests[*number] == 0));
 }
 
 #[test]

@@ -108,6 +108,9 @@ impl Homes {
     }
 
     fn save_generators(&self, state_dir: &StateDir) -> io::Result<()> {
+        if !self.state.voter.view().may_restart_without_votes() {
+            return Ok(());
+        }
         let mut text = self
             .tenants
             .dependencies

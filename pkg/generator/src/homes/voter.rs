@@ -5,7 +5,7 @@ mod files;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -20,7 +20,7 @@ use self::files::{Files, Votes};
 
 /// A generator as a voter, or a distributor as a witness. Clones share it.
 ///
-/// Methods with a time as an argument block while a vote is written to disk.
+/// Only [`flush`](Self::flush) and the answer to a motion wait for the disk.
 #[derive(Clone, Debug)]
 pub struct Voter(Arc<Shared>);
 
@@ -29,8 +29,6 @@ pub struct Voter(Arc<Shared>);
 pub struct Observation {
     /// All members, each with whether its version has a roster.
     pub members: Vec<(Member, bool)>,
-    /// See [`Gossip::stopped`].
-    pub stopped: Vec<NodeId>,
     /// See [`Gossip::forgotten`].
     pub forgotten: BTreeMap<NodeId, u64>,
 }
@@ -42,10 +40,13 @@ struct Shared {
     /// The members of the ring, and generators that still answer although gossip has dropped them.
     members: Mutex<BTreeMap<Arc<str>, Member>>,
     phase: Mutex<Phase>,
+    is_retiring: AtomicBool,
     proven_epoch: AtomicU64,
     health: Mutex<Health>,
     /// `None` if the node is no generator.
     files: Option<Files>,
+    /// Held while the roster is written, so that no older one replaces it.
+    flushing: Mutex<()>,
     saved_votes: Mutex<Votes>,
     /// The bounds for sample times, and whether they are kept on disk.
     bounds: Mutex<(SampleBounds, bool)>,
@@ -92,6 +93,8 @@ impl Voter {
             voting: Mutex::new(voting),
             members: Mutex::default(),
             phase: Mutex::default(),
+            is_retiring: AtomicBool::new(false),
+            flushing: Mutex::default(),
             proven_epoch: AtomicU64::new(0),
             health: Mutex::default(),
             saved_votes: Mutex::new(votes),
@@ -113,9 +116,25 @@ impl Voter {
         self.address(due, now)
     }
 
-    /// Answers the heartbeat of another node.
+    /// Answers a heartbeat. The caller passes those for this node itself here, too.
     pub fn answer(&self, heartbeat: Heartbeat, now: Instant) -> Heartbeat {
-        self.step(now, |voting| voting.answer(heartbeat))
+        let has_motion = heartbeat.has_motion();
+        let answer = self.step(now, |voting| voting.answer(heartbeat));
+        // A vote on the roster must survive a crash.
+        if has_motion {
+            self.flush();
+        }
+        answer
+    }
+
+    /// Writes the roster and the votes on the next one to disk, if they have changed. Call this every 100 ms.
+    pub fn flush(&self) {
+        let Some(files) = &self.0.files else { return };
+        let _flushing = self.0.flushing.lock();
+        let changed = self.0.voting.lock().take_changed().cloned();
+        if let Some(stored) = changed {
+            files.write_roster(&stored);
+        }
     }
 
     /// Handles the result of a heartbeat, and returns further ones to send.
@@ -164,6 +183,11 @@ impl Voter {
         *phase = next.max(*phase);
     }
 
+    /// Announces that this generator stops for good.
+    pub(super) fn retire(&self) {
+        self.0.is_retiring.store(true, Ordering::Relaxed);
+    }
+
     pub(super) fn note_proven_epoch(&self, epoch: u64) {
         self.0.proven_epoch.store(epoch, Ordering::Relaxed);
     }
@@ -180,6 +204,11 @@ impl Voter {
             // After a crash, an outdated file would permit samples that are out of order.
             files.remove_bounds();
         }
+    }
+
+    /// Notes that a call to a generator has failed.
+    pub(super) fn suspect(&self, id: &str, now: Instant) {
+        self.step(now, |voting| voting.suspect(id));
     }
 
     pub(super) fn is_needed(&self) -> bool {
@@ -199,15 +228,17 @@ impl Voter {
     /// Saves the votes at a planned stop, so that the next process has the same memory.
     pub(super) fn save_votes(&self, votes: Votes) {
         let view = self.view();
-        if view.is_mixed {
-            // The next process may be of a version that does not keep these files up to date.
+        if view.may_restart_without_votes() {
             self.remove_files();
         } else if let Some(files) = &self.0.files {
+            // With these votes and an earlier roster, the next process would vote in an epoch that has ended.
+            self.flush();
             files.write_votes(view.own.memory, votes);
         }
     }
 
     pub(super) fn remove_files(&self) {
+        self.flush();
         self.0.files.iter().for_each(Files::remove_roster);
         self.0.files.iter().for_each(Files::remove_bounds);
     }
@@ -216,11 +247,7 @@ impl Voter {
         let mut voting = self.0.voting.lock();
         voting.set_time(self.time(now), self.0.clock.corrected_millis());
         let result = run(&mut voting);
-        // Both steps precede any heartbeat with the result. A vote on the roster must survive a crash, and tenants
-        // must stop voting in a sealed epoch.
-        if let Some((files, stored)) = self.0.files.as_ref().zip(voting.take_changed()) {
-            files.write_roster(stored);
-        }
+        // Before any heartbeat with the result, because tenants must stop voting in a sealed epoch.
         self.0.view.store(Arc::clone(voting.view()));
         result
     }
@@ -254,10 +281,10 @@ impl Voter {
         }
         Gossip {
             nodes,
-            stopped: observation.stopped.clone(),
             forgotten: observation.forgotten.clone(),
             has_wrong_clock: matches!(self.0.clock.state(), ClockState::Wrong { .. }),
             phase: *self.0.phase.lock(),
+            is_retiring: self.0.is_retiring.load(Ordering::Relaxed),
             proven_epoch: self.0.proven_epoch.load(Ordering::Relaxed),
         }
     }

@@ -201,7 +201,7 @@ impl<'a> Step<'a> {
         if let Role::Home(home) = &self.tenant.role
             && self.view.has_doubt_since(home.proven_epoch)
         {
-            if self.view.is_settled {
+            if self.view.is_settled && !self.view.expects_proof_since(home.proven_epoch) {
                 self.step_down(None);
             }
             return;
@@ -251,7 +251,7 @@ impl<'a> Step<'a> {
         }
         let has_copy = has_state && !home.has_ended;
         home.round = Some(Round {
-            poll: Poll::new(self.host, view, now),
+            poll: Poll::new(self.host, view, home.proven_epoch, now),
             copy: if has_copy {
                 Copying::DueAt(now)
             } else {
@@ -273,7 +273,8 @@ impl<'a> Step<'a> {
         // Votes count only within one epoch. The time without a quorum must not use up the round's patience.
         let is_interrupted = round.poll.epoch != view.epoch() || !view.own.has_quorum;
         if is_interrupted {
-            (round.poll, round.started, round.failures) = (Poll::new(self.host, view, now), now, 0);
+            round.poll = Poll::new(self.host, view, home.proven_epoch, now);
+            (round.started, round.failures) = (now, 0);
             // The answer to that copy has the number of the old poll, and will be ignored.
             if let Copying::SentTo(_) = round.copy {
                 round.copy = Copying::DueAt(now);
@@ -286,8 +287,9 @@ impl<'a> Step<'a> {
             && at <= now
         {
             // The mark alone is enough to write. It keeps the next home from continuing an older copy.
-            let gives_up =
-                round.failures >= 2 && now >= round.started + 2 * COPY_TIMEOUT && !view.is_mixed;
+            let gives_up = round.failures >= 2
+                && now >= round.started + 2 * COPY_TIMEOUT
+                && !view.needs_copy_to_write();
             round.copy = match holders.get(round.failures % holders.len().max(1)) {
                 Some((to, _)) if !gives_up => {
                     home.holders.insert((*to).clone());
@@ -364,7 +366,7 @@ impl<'a> Step<'a> {
         };
         // The home's own vote is part of the quorum, so it needs the bound and the mark before any sample leaves.
         self.host.raise_sample_bound(mark.last_sample_ms);
-        self.tenant.vote.mark = mark;
+        self.tenant.vote.record(mark, &self.view.id);
         self.tenant.vote.epoch = self.tenant.vote.epoch.max(round.poll.epoch);
         (home.published, home.announced_epoch, home.proven_epoch) =
             (mark.version, mark.epoch, round.poll.epoch);

@@ -83,7 +83,7 @@ impl Outgoing {
 
     pub(super) fn into_counts(self) -> Vec<Counts> {
         let offers = self.offers.into_iter().map(|(to, offer)| Counts {
-            sent_to: (offer.increments.for_memory != 0).then_some((to, offer.epoch)),
+            sent_to: (!offer.increments.is_for_any_home()).then_some((to, offer.epoch)),
             increments: offer.increments,
         });
         let queued = self.queue.into_iter().map(|increments| Counts {
@@ -141,7 +141,8 @@ impl Step<'_> {
     /// Returns the generator that should get increments, and whether it is a relay.
     fn receiver(&self) -> Option<(NodeId, bool)> {
         let relay = self.tenant.outgoing.relay.as_ref();
-        let relay = relay.filter(|id| self.view.is_usable(id) && !self.view.is_mixed);
+        let relay =
+            relay.filter(|id| self.view.is_usable(id) && !self.view.repeats_increments_anywhere());
         match (self.usable_home(), relay) {
             (None, Some(relay)) => Some((relay.clone(), true)),
             (home, _) => Some((home.or(self.other_first())?.clone(), false)),
@@ -173,7 +174,7 @@ impl Step<'_> {
         if outgoing
             .offers
             .iter()
-            .any(|(id, offer)| *id == to || offer.increments.for_memory == 0)
+            .any(|(id, offer)| *id == to || offer.increments.is_for_any_home())
         {
             return;
         }
@@ -189,7 +190,11 @@ impl Step<'_> {
         // Increments for any home keep their id when they are repeated, because homes recognize them by it.
         if increments.id == (0, 0) {
             increments.id = (self.view.own.incarnation, self.host.next_number());
-            let receiver = self.view.peers.get(&to).filter(|_| !self.view.is_mixed);
+            let receiver = self
+                .view
+                .peers
+                .get(&to)
+                .filter(|_| !self.view.repeats_increments_anywhere());
             increments.for_memory = receiver.map_or(0, |peer| peer.memory);
         }
         let kind = if is_relay {
@@ -258,7 +263,7 @@ impl Step<'_> {
                 }
                 return;
             }
-            _ if increments.for_memory == 0 => outgoing.queue.push_front(increments),
+            _ if increments.is_for_any_home() => outgoing.queue.push_front(increments),
             // These counts were certainly not taken. They need a new id, because the old one would be rejected
             // again.
             Outcome::Rejected => outgoing.add(increments.body, increments.spans),
@@ -289,7 +294,7 @@ impl Step<'_> {
         is_relay: bool,
         is_unfit: bool,
     ) -> Answer {
-        let (id, is_for_any_home) = (increments.id, increments.for_memory == 0);
+        let (id, is_for_any_home) = (increments.id, increments.is_for_any_home());
         let receipt = self
             .tenant
             .vote

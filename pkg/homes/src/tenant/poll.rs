@@ -1,6 +1,6 @@
-//! A poll: one request to all reachable generators, repeated until they accept it. It is valid in one epoch.
+//! A poll: one request to the reachable generators that it concerns, repeated until they accept it. It is valid in one epoch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::send;
@@ -14,6 +14,8 @@ use crate::view::View;
 pub(super) struct Poll {
     pub(super) number: u64,
     pub(super) epoch: u64,
+    /// The generators to ask; `None` for all.
+    pub(super) audience: Option<BTreeSet<NodeId>>,
     /// The generators that have accepted, including this one.
     pub(super) accepted: Voters,
     /// When each generator is asked again. Never, while its call is in progress.
@@ -22,8 +24,10 @@ pub(super) struct Poll {
 }
 
 impl Poll {
-    pub(super) fn new(host: &mut dyn Host, view: &View, now: Duration) -> Self {
+    /// Begins a poll of the generators that have voted since an epoch.
+    pub(super) fn new(host: &mut dyn Host, view: &View, since: u64, now: Duration) -> Self {
         Self {
+            audience: view.voters_since(since),
             number: host.next_number(),
             epoch: view.epoch(),
             accepted: Voters::from([(view.id.clone(), view.own.memory)]),
@@ -32,12 +36,22 @@ impl Poll {
         }
     }
 
-    /// Returns the reachable generators that have not accepted.
+    /// Asks further generators, whose answers count for no quorum unless they vote.
+    pub(super) fn include(&mut self, ids: impl IntoIterator<Item = NodeId>) {
+        if let Some(audience) = &mut self.audience {
+            audience.extend(ids);
+        }
+    }
+
+    /// Returns the reachable generators of the audience that have not accepted.
     pub(super) fn missing<'a>(&self, view: &'a View) -> Vec<&'a NodeId> {
-        let peers = view.peers.keys();
-        peers
-            .filter(|id| !self.accepted.contains_key(*id))
-            .collect()
+        let reached = |id| Some(view.peers.get_key_value(id)?.0);
+        let mut ids: Vec<_> = match &self.audience {
+            Some(audience) => audience.iter().filter_map(reached).collect(),
+            None => view.peers.keys().collect(),
+        };
+        ids.retain(|id| !self.accepted.contains_key(*id));
+        ids
     }
 
     /// Sends the request to those of some generators for which it is due.
@@ -73,10 +87,9 @@ impl Poll {
         view.votes_in(self.epoch) && view.is_quorum(&self.accepted)
     }
 
-    /// Returns whether a quorum has accepted, and the other reachable generators have too, or are late. A mixed
-    /// cluster has no quorums that overlap, so it needs all.
+    /// Returns whether a quorum has accepted, and the rest of the audience has too, or is late.
     pub(super) fn is_over(&self, view: &View, patience: Duration, now: Duration) -> bool {
-        let is_late = now >= self.started + patience && !view.is_mixed;
+        let is_late = now >= self.started + patience && !view.needs_all_answers();
         self.has_quorum(view) && (is_late || self.missing(view).is_empty())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The candidate *probes* the others. If no home objects, it *claims* a new term. A quorum promises to reject older
 //! terms, and returns its marks and states. The newest state continues if the answers show that no later one was
-//! written.
+//! written. If that lacks only a generator which has just paused or stopped, the candidate waits for it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use crate::host::Event;
 use crate::limits::{HOMELESS_TIME, PATIENCE, REFUSAL_PAUSE, RETRY_PAUSE, STATE_PATIENCE};
 use crate::messages::{Answer, Kind, Mark, Outcome, State, Ticket, Version};
 use crate::roster::NodeId;
+use crate::view::View;
 
 /// The number of terms in an epoch. Those of a later epoch are higher, even if no voter remembers the last one.
 const TERMS_PER_EPOCH: u64 = 1 << 20;
@@ -44,6 +45,8 @@ pub(super) struct Claiming {
     expected: Version,
     /// The highest values in the answers.
     mark: Mark,
+    /// The home that has sent `mark`, if a voter knows it.
+    marked_by: Option<NodeId>,
     state: Option<State>,
     horizon_ms: i64,
     /// The generators that have returned a state.
@@ -51,7 +54,12 @@ pub(super) struct Claiming {
 }
 
 impl Claiming {
-    fn add(&mut self, mark: Mark, state: Option<State>) {
+    fn add(&mut self, mark: Mark, marked_by: Option<NodeId>, state: Option<State>) {
+        // That home may have a later state than its copy, even if it is no longer the home.
+        self.poll.include(marked_by.clone());
+        if marked_by.is_some() && mark.version >= self.mark.version {
+            self.marked_by = marked_by;
+        }
         let states = self.state.take().into_iter().chain(state);
         self.state = states.max_by_key(|state| state.mark);
         let marks = self.state.iter().map(|state| state.mark).chain([mark]);
@@ -60,6 +68,19 @@ impl Claiming {
             last_sample_ms: one.last_sample_ms.max(other.last_sample_ms),
             ..one.max(other)
         });
+    }
+
+    fn has_newest_state(&self) -> bool {
+        let mut states = self.state.iter();
+        states.any(|state| state.mark.version == self.mark.version)
+    }
+
+    /// Returns whether the newest state or its proof is missing, and awaited generators can bring it.
+    fn waits_for_return(&self, view: &View) -> bool {
+        let has_state = self.has_newest_state();
+        let awaits_state = !has_state && self.marked_by.iter().any(|id| view.awaits(id));
+        (awaits_state || has_state && view.has_doubt_since(self.mark.epoch))
+            && view.expects_proof_since(self.mark.epoch)
     }
 
     /// Returns whether other candidates should wait. Large states take longer than the pause between two probes.
@@ -82,8 +103,11 @@ impl Step<'_> {
             || !self.tenant.tenures.is_empty()
             || self.has_waiting_counts();
         if is_needed && self.may_claim() && self.now >= self.tenant.probe_at {
+            // The tenant's last epoch is unknown. Its home and its copy are most likely among the first of the order.
+            let mut poll = Poll::new(self.host, self.view, 0, self.now);
+            poll.include(self.order.iter().cloned());
             let probing = Probing {
-                poll: Poll::new(self.host, self.view, self.now),
+                poll,
                 term: 0,
                 home: None,
                 newest: Version::default(),
@@ -140,6 +164,7 @@ impl Step<'_> {
         if !may_claim || probing.poll.epoch != view.epoch() {
             return self.give_up(Duration::ZERO, None);
         }
+        probing.poll.include(probing.named.iter().cloned());
         let missing = probing.poll.missing(view);
         probing
             .poll
@@ -160,8 +185,10 @@ impl Step<'_> {
         // Two candidates with the same term would reject each other, and try again at the same time.
         let priority = self.order.iter().rev().position(|id| *id == view.id);
         let home = probing.home.take();
+        let mut poll = Poll::new(self.host, view, 0, self.now);
+        poll.audience = probing.poll.audience.take();
         let claiming = Claiming {
-            poll: Poll::new(self.host, view, self.now),
+            poll,
             term: lowest
                 .max(highest.saturating_add(1))
                 .saturating_add(priority.unwrap_or(0) as u64),
@@ -170,6 +197,7 @@ impl Step<'_> {
             has_predecessor: highest > 0,
             expected: probing.newest,
             mark: Mark::default(),
+            marked_by: None,
             state: None,
             horizon_ms: view.horizon_ms,
             holders: BTreeSet::new(),
@@ -195,7 +223,7 @@ impl Step<'_> {
                     .holders
                     .extend(answer.state.is_some().then(|| by.to_owned()));
                 claiming.horizon_ms = claiming.horizon_ms.max(answer.horizon_ms);
-                claiming.add(answer.mark, answer.state);
+                claiming.add(answer.mark, answer.home, answer.state);
             }
         }
         self.advance_claim();
@@ -220,22 +248,28 @@ impl Step<'_> {
             return;
         }
         claiming.has_promised = true;
-        claiming.add(self.tenant.vote.mark, own_state);
+        let vote = &self.tenant.vote;
+        claiming.add(vote.mark, vote.marked_by.clone(), own_state);
         let mark = claiming.mark;
-        let is_newest = |state: &State| state.mark.version == mark.version;
-        let is_proven = claiming.state.as_ref().is_some_and(is_newest)
+        let is_proven = claiming.has_newest_state()
             && view.is_covered_since(mark.epoch, &claiming.poll.accepted);
         let is_in_doubt = !is_proven && (claiming.has_predecessor || mark != Mark::default());
+        // Any generator may have the copy, but asking all is costly, so it is the last resort.
+        if is_in_doubt && claiming.poll.is_over(view, PATIENCE, self.now) {
+            claiming.poll.audience = None;
+        }
+        let waits = claiming.waits_for_return(view);
+        if waits {
+            claiming.poll.started = self.now;
+        }
         // A missing answer may bring the newest state or its proof, which is worth a longer wait.
         let patience = if is_in_doubt || mark.version < claiming.expected {
             STATE_PATIENCE
         } else {
             PATIENCE
         };
-        let won = claiming
-            .poll
-            .is_over(view, patience, self.now)
-            .then(|| claiming.clone());
+        let has_won = !waits && claiming.poll.is_over(view, patience, self.now);
+        let won = has_won.then(|| claiming.clone());
         self.promise(&view.id, term);
         if let Some(claiming) = won {
             self.take_over(*claiming, is_proven);

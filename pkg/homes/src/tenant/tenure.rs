@@ -145,8 +145,8 @@ impl Step<'_> {
                 continue;
             };
             let spans = last.spans.saturating_sub(base.spans);
-            if ancestry.is_none() || self.view.is_mixed {
-                // Helpers of a mixed cluster repeat increments at the next home, so these could count twice.
+            if ancestry.is_none() || self.view.repeats_increments_anywhere() {
+                // These could count twice.
                 self.report_lost(spans);
                 continue;
             }

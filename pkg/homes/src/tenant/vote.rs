@@ -21,6 +21,9 @@ pub struct Vote {
     /// The generator with that term.
     pub(super) promised_to: NodeId,
     pub(super) mark: Mark,
+    /// The home that has sent the mark. Unless it has crashed, it has that state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) marked_by: Option<NodeId>,
     /// The decision on the last increments of each generator.
     pub(super) receipts: BTreeMap<NodeId, Receipt>,
 }
@@ -38,6 +41,13 @@ impl Vote {
     /// Returns the time of the last sample that it has confirmed, in milliseconds since the Unix epoch.
     pub fn last_sample_ms(&self) -> i64 {
         self.mark.last_sample_ms
+    }
+
+    pub(super) fn record(&mut self, mark: Mark, home: &str) {
+        // A delayed call can bring an earlier mark of the same term.
+        if mark >= self.mark {
+            (self.mark, self.marked_by) = (mark, Some(home.to_owned()));
+        }
     }
 }
 
@@ -84,6 +94,7 @@ impl Step<'_> {
         self.note_shared(state.as_ref());
         Answer {
             mark: self.tenant.vote.mark,
+            home: self.tenant.vote.marked_by.clone(),
             state,
             horizon_ms: self.view.horizon_ms,
             ..self.reply(Outcome::Accepted)
@@ -97,8 +108,7 @@ impl Step<'_> {
         self.follow(sender, mark.version.term);
         // A crash loses the mark, so the bound must cover it before the home gets this vote.
         self.host.raise_sample_bound(mark.last_sample_ms);
-        // A delayed call can bring an earlier mark of the same term.
-        self.tenant.vote.mark = self.tenant.vote.mark.max(mark);
+        self.tenant.vote.record(mark, sender);
         self.reply(Outcome::Accepted)
     }
 
@@ -108,8 +118,7 @@ impl Step<'_> {
             return Answer::default();
         }
         let answer = self.answer_mark(sender, state.mark);
-        // A version without a roster sends its final state this way, if a claim came too late to fetch it.
-        let is_final = state.mark.epoch == 0 && !self.tenant.is_home();
+        let is_final = state.mark.may_be_final() && !self.tenant.is_home();
         if answer.outcome == Outcome::Accepted || is_final {
             self.forget_copy_before(state.mark.version);
             let incarnation = self.view.peers.get(sender).map(|peer| peer.incarnation);

@@ -3,12 +3,13 @@
 //! A voter that has accepted a roster is *sealed*: it no longer votes on tenants in the old epoch. So once the
 //! roster is chosen, the old epoch has no quorum left.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Heartbeat, StatusVersion, Voting};
-use crate::limits::{PATIENCE, PROPOSAL_DELAY};
+use super::{Heartbeat, Status, StatusVersion, Voting};
+use crate::limits::{MAX_PROPOSAL_TIME, PATIENCE, PROPOSAL_DELAY};
 use crate::roster::{NodeId, Roster, Voters};
 
 /// A round and its proposer.
@@ -46,21 +47,27 @@ impl Acceptor {
 
 impl Voting {
     pub(super) fn propose_if_needed(&mut self) {
-        self.proposal
-            .take_if(|proposal| self.now >= proposal.deadline);
+        let is_late = |proposal: &mut Proposal| self.now >= proposal.deadline;
+        if self.proposal.take_if(is_late).is_some() {
+            self.extra_patience =
+                (2 * self.extra_patience + PATIENCE).min(MAX_PROPOSAL_TIME - PATIENCE);
+        }
         if self.proposal.is_some() {
             return;
         }
-        let Some((roster, delay)) = self.first_roster().or_else(|| self.next_roster()) else {
-            self.needs_change_since = None;
+        // Proposals at the same time would keep outbidding each other. So voters take turns, and others leave it to
+        // them.
+        let may_propose =
+            self.is_voter(&self.own.id) || !self.peers().any(|peer| self.is_voter(&peer.id));
+        let wanted = may_propose.then(|| self.first_roster().or_else(|| self.next_roster()));
+        let Some((roster, delay)) = wanted.flatten() else {
+            (self.needs_change_since, self.extra_patience) = (None, Duration::ZERO);
             return;
         };
-        // Proposals at the same time would keep outbidding each other.
-        let rank = self
-            .peers()
-            .filter(|peer| peer.id < self.own.id)
-            .take(4)
-            .count();
+        let is_earlier = |peer: &&Status| {
+            peer.id < self.own.id && self.is_voter(&peer.id) == self.is_voter(&self.own.id)
+        };
+        let rank = self.peers().filter(is_earlier).take(4).count();
         let since = *self.needs_change_since.get_or_insert(self.now);
         if self.now < since + delay + PROPOSAL_DELAY * rank as u32 {
             return;
@@ -88,7 +95,8 @@ impl Voting {
             return;
         };
         let nodes = roster.current.voters.keys().chain(roster.witnesses.keys());
-        for id in nodes.filter(|id| **id != self.own.id) {
+        // This node gets the motion, too. So its own vote counts like any other: once it is on disk.
+        for id in nodes.chain([&self.own.id]).collect::<BTreeSet<_>>() {
             let known = self.links.get(id).and_then(|link| link.status.roster);
             let heartbeat = Heartbeat {
                 motion: Some(motion.clone()),
@@ -96,14 +104,12 @@ impl Voting {
             };
             self.outbox.push((id.clone(), heartbeat));
         }
-        let own = self.vote_on(motion.clone());
         self.proposal = Some(Proposal {
             motion,
             best,
             agreed: Voters::new(),
-            deadline: self.now + PATIENCE,
+            deadline: self.now + PATIENCE + self.extra_patience,
         });
-        self.count_vote(&self.own.id.clone(), self.own.memory, own);
     }
 
     /// Votes for a motion unless it has promised a higher ballot. Returns its votes.
@@ -144,7 +150,10 @@ impl Voting {
             proposal.best = accepted;
         }
         proposal.agreed.insert(by.to_owned(), memory);
-        if !roster.can_be_changed_by(&proposal.agreed, &forgotten) {
+        // Without its own promise on disk, the next process could use the same ballot for another roster.
+        let owns_ballot =
+            proposal.motion.roster.is_some() || proposal.agreed.contains_key(&self.own.id);
+        if !owns_ballot || !roster.can_be_changed_by(&proposal.agreed, &forgotten) {
             return;
         }
         let best = proposal.best.clone();

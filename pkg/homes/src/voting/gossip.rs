@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::roster::NodeId;
-use crate::view::Peer;
 
 /// The fixed properties of a process.
 #[derive(Clone, Debug, Default)]
@@ -27,12 +26,12 @@ pub struct Identity {
 pub struct Gossip {
     /// The other distributors, and generators that can be homes.
     pub nodes: Vec<Sighting>,
-    /// The generators that have announced a planned stop, and are gone.
-    pub stopped: Vec<NodeId>,
     /// The nodes that an operator has declared dead, each with the last incarnation that this applies to.
     pub forgotten: BTreeMap<NodeId, u64>,
     /// The phase of this node.
     pub phase: Phase,
+    /// Whether it stops for good.
+    pub is_retiring: bool,
     /// Whether its clock is wrong, so that it holds its samples.
     pub has_wrong_clock: bool,
     /// The last epoch in which no home on this node needs the voters of earlier ones.
@@ -65,32 +64,4 @@ pub enum Phase {
     Leaving,
     /// It has written its last samples, and only votes for those of others.
     Finished,
-}
-
-impl Gossip {
-    pub(super) fn is_mixed(&self) -> bool {
-        self.nodes
-            .iter()
-            .any(|seen| seen.node.is_generator && !seen.can_vote)
-    }
-
-    /// Returns whether half of the nodes are alive, or all generators.
-    pub(super) fn has_quorum_of_earlier_versions(&self) -> bool {
-        let dead = self.nodes.iter().filter(|seen| !seen.is_alive);
-        2 * dead.clone().count() <= self.nodes.len().max(2)
-            || !dead.clone().any(|seen| seen.node.is_generator)
-    }
-}
-
-impl Sighting {
-    pub(super) fn as_peer(&self) -> Peer {
-        Peer {
-            incarnation: self.node.incarnation,
-            memory: self.node.memory,
-            zone: self.node.zone.clone(),
-            has_quorum: true,
-            is_leaving: self.is_leaving,
-            ..Peer::default()
-        }
-    }
 }

@@ -1,13 +1,17 @@
 //! Heartbeats, and the failure detector that their answers feed.
 
 use std::collections::BTreeMap;
+use std::ops::Not;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::Phase;
 use super::agreement::{Acceptor, Motion};
-use crate::limits::{CLOCK_LEAD_STEP_MS, HEARTBEAT_INTERVAL, MAX_CLOCK_LEAD_MS, SILENCE};
+use crate::limits::{
+    CALL_TIMEOUT, CLOCK_LEAD_STEP_MS, HEARTBEAT_INTERVAL, MAX_CLOCK_LEAD_MS, MAX_PROPOSAL_TIME,
+    SILENCE,
+};
 use crate::roster::{NodeId, Roster};
 use crate::sample_bound::SampleBound;
 use crate::view::Peer;
@@ -55,9 +59,15 @@ pub(super) struct Status {
     pub(super) is_sealed: bool,
     pub(super) has_quorum: bool,
     pub(super) proven_epoch: u64,
+    /// Whether it stops for good, and so gives up its seat even without a successor.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) is_retiring: bool,
+    /// Whether its version limits the number of voters. Version 0.1.0 gives each generator a seat.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) limits_voters: bool,
     /// The ids and incarnations of the generators that answer it.
     pub(super) hears: BTreeMap<NodeId, u64>,
-    /// Those of them that also get its answers.
+    /// Those of them that also get its answers, sorted.
     pub(super) reaches: Vec<NodeId>,
     #[serde(default, skip_serializing_if = "SampleBound::is_empty")]
     pub(super) lost_marks: SampleBound,
@@ -72,6 +82,12 @@ pub(super) struct Link {
     /// The time until which its last answer counts.
     pub(super) heard_until: Duration,
     pub(super) failure: Option<String>,
+    /// Whether it gets no heartbeats now.
+    pub(super) is_resting: bool,
+    /// Since when it must not rest, until it answers a later heartbeat.
+    pub(super) woken: Option<Duration>,
+    /// The time of its last heartbeat to this node.
+    pub(super) called: Duration,
     pub(super) send_at: Duration,
     /// News waits for the answer to the last heartbeat until this time. Otherwise an overload would feed itself.
     pub(super) busy_until: Duration,
@@ -83,6 +99,19 @@ pub(super) struct Link {
 }
 
 impl Heartbeat {
+    /// Returns whether it asks for a vote. That must be on disk before the answer leaves.
+    pub fn has_motion(&self) -> bool {
+        self.motion.is_some()
+    }
+
+    /// Returns the timeout of its call.
+    pub fn timeout(&self) -> Duration {
+        match self.motion {
+            Some(_) => MAX_PROPOSAL_TIME,
+            None => CALL_TIMEOUT,
+        }
+    }
+
     /// Returns whether it may change anything but the time of a link.
     pub(super) fn has_news(&self) -> bool {
         !self.is_brief || self.roster.is_some() || self.motion.is_some() || self.acceptor.is_some()
@@ -94,10 +123,23 @@ impl Status {
         (self.incarnation, self.serial)
     }
 
+    /// Returns whether it gets answers from this process. Its list can still name the previous one.
+    pub(super) fn hears(&self, other: &Self) -> bool {
+        self.hears.get(&other.id) == Some(&other.incarnation)
+    }
+
+    pub(super) fn reaches(&self, id: &str) -> bool {
+        let found = self
+            .reaches
+            .binary_search_by(|other| other.as_str().cmp(id));
+        found.is_ok()
+    }
+
     pub(super) fn without_lists(&self) -> Self {
         Self {
             id: self.id.clone(),
             zone: self.zone.clone(),
+            limits_voters: false,
             hears: BTreeMap::new(),
             reaches: Vec::new(),
             lost_marks: SampleBound::default(),
@@ -118,8 +160,32 @@ impl Status {
 }
 
 impl Link {
+    pub(super) fn new(now: Duration) -> Self {
+        Self {
+            heard_until: now,
+            absent_since: now,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn is_due(&self, now: Duration) -> bool {
-        now >= self.send_at.max(self.busy_until)
+        !self.is_resting && now >= self.send_at.max(self.busy_until)
+    }
+
+    pub(super) fn wake(&mut self, now: Duration) {
+        (self.is_resting, self.woken) = (false, Some(now));
+    }
+
+    pub(super) fn record_clock(&mut self, clock_ms: i64, now_ms: i64) {
+        // A late message shows too small a lead, so the estimate falls only slowly.
+        let earlier_ms = self.clock_lead_ms.unwrap_or(0);
+        let lead_ms = (clock_ms.saturating_sub(now_ms))
+            .max(earlier_ms.saturating_sub_unsigned(CLOCK_LEAD_STEP_MS / 10));
+        self.clock_lead_ms = Some(if lead_ms <= MAX_CLOCK_LEAD_MS {
+            lead_ms
+        } else {
+            0
+        });
     }
 
     pub(super) fn record(
@@ -152,18 +218,8 @@ impl Link {
                 if is_newer && !is_brief {
                     self.status = status.clone();
                 }
-                let lead_ms = clock_ms.saturating_sub(now_ms);
-                // A late answer shows too small a lead, so the estimate falls only slowly.
-                let lead_ms = lead_ms.max(
-                    self.clock_lead_ms
-                        .unwrap_or(0)
-                        .saturating_sub_unsigned(CLOCK_LEAD_STEP_MS / 10),
-                );
-                self.clock_lead_ms = Some(if lead_ms <= MAX_CLOCK_LEAD_MS {
-                    lead_ms
-                } else {
-                    0
-                });
+                self.woken.take_if(|woken| *woken < sent);
+                self.record_clock(*clock_ms, now_ms);
             }
             Err(failure) => {
                 self.failure = Some(failure.reason.clone());

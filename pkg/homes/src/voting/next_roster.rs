@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::seats::{self, Candidate, Standing};
 use super::{Phase, Status, Voting};
-use crate::limits::{EPOCH_DURATION, PATIENCE, SETTLING, SILENCE, VOTER_ABSENCE};
+use crate::earlier_versions;
+use crate::limits::{EPOCH_DURATION, PATIENCE, SEAT_TIME, SETTLING, SILENCE, VOTER_ABSENCE};
 use crate::roster::{Epoch, NodeId, Roster, Voters, compare_with_half};
 
 impl Voting {
@@ -13,9 +15,8 @@ impl Voting {
         if self.stored.roster.is_some() || self.gossip.phase == Phase::Joining {
             return None;
         }
-        let voters = self.reached(|_| true);
         // A generator that does not answer may have a roster.
-        let (reached, known) = (voters.len(), self.links.len() + 1);
+        let (reached, known) = (self.reached(|_| true), self.links.len() + 1);
         let is_first = !self
             .peers()
             .any(|peer| peer.id < self.own.id && peer.phase != Phase::Joining);
@@ -24,13 +25,17 @@ impl Voting {
             origin,
             current: Epoch {
                 number: origin,
-                voters,
+                voters: self.next_voters(&reached, &[]),
                 casting_vote: None,
             },
             ..Roster::default()
         };
-        let delay = if reached == known { SETTLING } else { SILENCE };
-        (is_first && 2 * reached > known).then_some((roster, delay))
+        let delay = if reached.len() == known {
+            SETTLING
+        } else {
+            SILENCE
+        };
+        (is_first && 2 * reached.len() > known).then_some((roster, delay))
     }
 
     /// Returns the roster that should follow, if it can be chosen, and the time for which it must stay needed.
@@ -43,31 +48,21 @@ impl Voting {
         if !roster.can_be_changed_by(&possible, &forgotten) {
             return None;
         }
-        let (voters, reached) = self.next_voters(current, &forgotten);
-        // A half with any link to the other one would have its casting vote taken away again.
-        let is_linked = |id: &str, _| {
-            let mut nodes = self.peers().chain([&self.status]);
-            nodes.any(|node| node.id == id || node.reaches.iter().any(|other| other == id))
-        };
-        let is_tie = compare_with_half(&voters, is_linked).is_le();
-        let kept = current
-            .casting_vote
-            .as_ref()
-            .filter(|id| reached.contains_key(*id));
-        let casting_vote = kept.or(reached.keys().next()).filter(|_| is_tie).cloned();
-        // Generators may see different distributors, so only the first one changes the witnesses.
+        let voters = self.next_voters(&current.voters, &forgotten);
+        // Generators may see different distributors, so only the first voter changes the witnesses.
         let witnesses = self.next_witnesses(&voters);
-        let mut indirect = self.peers().flat_map(|peer| &peer.reaches);
-        let is_first = self.status.has_quorum
-            && reached.keys().next() == Some(&self.own.id)
-            && !indirect.any(|id| *id < self.own.id && voters.contains_key(id));
+        let mut linked = voters.keys().filter(|id| self.is_linked(id));
+        let is_first = self.status.has_quorum && linked.next() == Some(&self.own.id);
+        let is_tie = current.casting_vote.is_none()
+            && compare_with_half(&current.voters, |id, _| self.is_linked(id)).is_le();
         let is_sealed = |peer: &Status| peer.is_sealed && peer.roster == self.status.roster;
         let next = Epoch {
             number: self.now_ms.unsigned_abs().max(current.number + 1),
             voters,
-            casting_vote,
+            casting_vote: None,
         };
-        let delay = if is_tie && current.casting_vote.is_none() {
+        let is_change = next.voters != current.voters || current.casting_vote.is_some();
+        let delay = if is_change && is_tie {
             // If only the calls of this half work, distributors may not reach it either. The other half goes first.
             let is_deaf = self.heard().count() > self.peers().count();
             if is_deaf || self.now < SILENCE {
@@ -75,7 +70,7 @@ impl Voting {
             } else {
                 Duration::ZERO
             }
-        } else if next.voters != current.voters || next.casting_vote != current.casting_vote {
+        } else if is_change {
             // A home without a quorum loses its tenants at once, so its undelivered samples would stay behind. It may
             // only lack the first answer of a voter that has just started. After this time it is cut off.
             if self.takes_a_quorum_away(current, &next) {
@@ -114,38 +109,95 @@ impl Voting {
         })
     }
 
-    /// Returns the next voters, and those of them that this node reaches, which are at least half.
-    fn next_voters(&self, current: &Epoch, forgotten: &[NodeId]) -> (Voters, Voters) {
-        let mut voters = current.voters.clone();
-        let mut reached = self.reached(|peer| peer.phase < Phase::Leaving);
-        let all_reached = self.reached(|_| true);
-        if reached.is_empty() {
-            // The whole cluster stops. Any majority of it can start again.
-            reached = all_reached;
-        } else {
-            voters.retain(|id, _| {
-                let absence = self
-                    .links
-                    .get(id)
-                    .map(|link| self.now.saturating_sub(link.absent_since));
-                let limit = if self.gossip.stopped.contains(id) {
-                    SILENCE
-                } else {
-                    VOTER_ABSENCE
-                };
-                !all_reached.contains_key(id) && absence.is_none_or(|absence| absence < limit)
-            });
-        }
-        voters.retain(|id, _| !forgotten.contains(id));
-        voters.extend(reached.clone());
-        // Planned stops must not leave a majority of absent voters behind.
-        let mut surplus = voters.len().saturating_sub(2 * reached.len());
-        voters.retain(|id, _| {
-            let is_removed = surplus > 0 && !reached.contains_key(id);
-            surplus -= usize::from(is_removed);
-            !is_removed
+    /// Returns whether other generators still need the votes of this one, which is about to stop.
+    pub fn is_needed(&self) -> bool {
+        let Some(roster) = self
+            .stored
+            .roster
+            .as_ref()
+            .filter(|_| self.status.has_quorum)
+        else {
+            return false;
+        };
+        let (current, is_voter) = (&roster.current, self.is_voter(&self.own.id));
+        let hands_seat_on = self.status.phase < Phase::Leaving
+            || self.next_voters(&current.voters, &self.forgotten_voters()) != current.voters;
+        // A voter that has just started may reach this one before the others. They would lose their tenants.
+        let staying = self.reached(|node| node.phase < Phase::Leaving);
+        let can_do_without = current.is_quorum(|id, _| staying.contains_key(id));
+        let relies_on_it = |peer: &Status| {
+            let reaches = |id: &str| id == peer.id || peer.reaches(id);
+            can_do_without && !current.is_quorum(|id, _| id != self.own.id && reaches(id))
+        };
+        let mut peers = self.peers().filter(|peer| peer.phase < Phase::Finished);
+        peers.any(|peer| {
+            peer.proven_epoch < self.view.epoch()
+                || is_voter && (hands_seat_on || peer.phase == Phase::Leaving || relies_on_it(peer))
+        })
+    }
+
+    /// Returns the last known status of a generator.
+    fn status_of(&self, id: &str) -> Option<&Status> {
+        let other = self.links.get(id).map(|link| &link.status);
+        other.or((id == self.own.id).then_some(&self.status))
+    }
+
+    /// Returns the voters that should follow the `seated` ones.
+    fn next_voters(&self, seated: &Voters, forgotten: &[NodeId]) -> Voters {
+        let is_leaving = |id: &str| {
+            self.status_of(id)
+                .is_some_and(|it| it.phase >= Phase::Leaving)
+        };
+        let stays = |id: &str, _| self.is_linked(id) && !is_leaving(id);
+        // A new epoch costs every tenant two rounds. A short pause is not worth that while most voters stay.
+        let seat_time = match compare_with_half(seated, stays).is_gt() {
+            true => SEAT_TIME,
+            false => Duration::ZERO,
+        };
+        let standing = |id: &NodeId| {
+            let absent_since = self
+                .links
+                .get(id)
+                .map_or(self.now, |link| link.absent_since);
+            let absence = self.now.saturating_sub(absent_since);
+            let is_retiring = self.status_of(id).is_some_and(|it| it.is_retiring);
+            match (self.is_linked(id), is_leaving(id)) {
+                _ if is_retiring => Standing::Gone,
+                (true, false) => Standing::Present,
+                (true, true) => Standing::Leaving,
+                (false, _) if absence >= VOTER_ABSENCE => Standing::Gone,
+                (false, false) if absence < seat_time => Standing::Present,
+                (false, _) => Standing::Absent,
+            }
+        };
+        // A generator that has crashed returns with another memory.
+        let mut memories = seated.clone();
+        memories.retain(|id, _| !forgotten.contains(id));
+        // A generator that reaches only a few voters would lose its seat again, because the others miss it.
+        let may_vote = |node: &Status| {
+            node.has_quorum || memories.is_empty() || memories.contains_key(&node.id)
+        };
+        let reached = self.reached(may_vote);
+        memories.extend(reached);
+        let candidates = memories.iter().map(|(id, memory)| Candidate {
+            id,
+            memory: *memory,
+            zone: self.zone_of(id),
+            has_seat: seated.contains_key(id),
+            standing: standing(id),
         });
-        (voters, reached)
+        let seats = earlier_versions::seats(self.peers().all(|peer| peer.limits_voters));
+        seats::assign(&candidates.collect::<Vec<_>>(), seats)
+    }
+
+    fn zone_of(&self, id: &str) -> &str {
+        // A voter that has not answered this process has no status.
+        let status = self.status_of(id).filter(|status| status.id == id);
+        let seen = || self.gossip.nodes.iter().find(|seen| seen.node.id == id);
+        let zone = status
+            .map(|it| &it.zone)
+            .or_else(|| Some(&seen()?.node.zone));
+        zone.map_or("", String::as_str)
     }
 
     fn next_witnesses(&self, voters: &Voters) -> Voters {
@@ -180,13 +232,7 @@ impl Voting {
             .iter()
             .flat_map(|roster| &roster.current.voters);
         let forgotten = voters.filter(|(id, memory)| {
-            self.gossip
-                .forgotten
-                .get(*id)
-                .is_some_and(|until| *memory <= until)
-                && **id != self.own.id
-                && !self.status.hears.contains_key(*id)
-                && self.gossip.nodes.iter().all(|seen| seen.node.id != **id)
+            self.is_forgotten(id) && self.gossip.forgotten.get(*id) >= Some(memory)
         });
         forgotten.map(|(id, _)| id.clone()).collect()
     }

@@ -141,6 +141,20 @@ fn scenarios() -> Vec<Scenario> {
     };
     // C gets the next copy, and B keeps the previous one.
     let stale_copy = [misses(A, B), DrainWithCut(0b011), Collect(A), Drain];
+    let only_c_votes = [
+        NewEpoch {
+            without: B,
+            voters: 1 << C,
+        },
+        Learn(A),
+        Learn(B),
+        Learn(C),
+        Drain,
+        Tick(A, 1),
+        Drain,
+        Tick(A, 1),
+        Drain,
+    ];
     vec![
         Scenario {
             name: "two candidates",
@@ -231,6 +245,27 @@ fn scenarios() -> Vec<Scenario> {
                 any_tick(LONG),
             ],
         ),
+        // A is the home and B has the copy, but only C votes.
+        lossless(running(
+            "home without a seat is replaced",
+            &only_c_votes,
+            &[
+                once(misses(B, A)),
+                once(misses(C, A)),
+                once(Collect(A)),
+                anywhere(Push),
+                FailedCall,
+            ],
+        )),
+        continuing(running(
+            "home or holder without a seat dies",
+            &only_c_votes,
+            &[
+                OneOf(vec![Kill(A), Kill(B)]),
+                anywhere(Collect),
+                anywhere(Push),
+            ],
+        )),
         Scenario {
             lasting_cut: 0b011,
             ..continuing(running(

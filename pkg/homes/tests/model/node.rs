@@ -185,6 +185,8 @@ impl Node {
         View {
             id: IDS[self.own].to_owned(),
             own: peer(self.own),
+            // Waiting only delays a decision, so the search takes each one as early as it can come.
+            awaited: Default::default(),
             peers: reached
                 .filter(|node| *node != self.own)
                 .map(|node| (IDS[node].to_owned(), peer(node)))

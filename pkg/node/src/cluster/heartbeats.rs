@@ -72,6 +72,16 @@ impl Cluster {
         }
     }
 
+    /// Keeps the roster on disk, and never returns.
+    pub(super) async fn flush_roster(self) {
+        loop {
+            sleep(TICK).await;
+            let voter = self.voter.clone();
+            // A panic is logged.
+            spawn_blocking(move || voter.flush()).await.ok();
+        }
+    }
+
     /// Sends a heartbeat, and returns those that its answer makes due.
     async fn send_heartbeat(
         &self,
@@ -80,26 +90,28 @@ impl Cluster {
         heartbeat: Heartbeat,
     ) -> Option<Vec<(Member, Heartbeat)>> {
         let (voter, sent) = (self.voter.clone(), Instant::now());
-        let response = connections
-            .call(self, &to, HEARTBEAT, write(&heartbeat).ok()?, CALL_TIMEOUT)
-            .await;
-        let answer =
-            response.and_then(|bytes| read(&bytes).map_err(|status| failure(&to, &status)));
+        let answer = if to.id == self.ring.identity().id {
+            let voter = voter.clone();
+            Ok(spawn_blocking(move || voter.answer(heartbeat, sent))
+                .await
+                .ok()?)
+        } else {
+            let message = write(&heartbeat).ok()?;
+            let response = connections.call(self, &to, HEARTBEAT, message, heartbeat.timeout());
+            let read = |bytes| read(&bytes).map_err(|status| failure(&to, &status));
+            response.await.and_then(read)
+        };
         spawn_blocking(move || voter.answered(&to.id, sent, answer, Instant::now()))
             .await
             .ok()
     }
 
     fn observe(&self) -> Observation {
-        let (members, stopped) = (self.ring.members(), self.ring.stopped_generators());
+        let members = self.ring.members();
         Observation {
             members: members
                 .iter()
                 .map(|status| (status.member.clone(), can_vote(status)))
-                .collect(),
-            stopped: stopped
-                .iter()
-                .map(|generator| generator.id.to_string())
                 .collect(),
             forgotten: self.ring.forgotten().as_ref().clone(),
         }

@@ -1,5 +1,6 @@
 //! Connects the agreement on homes to the ring, the clock and the network, and hands tenants over at a stop.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -9,6 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use generator::{AnswerError, Call, Homes};
 use remote_write::RemoteWrite;
 use server::NodeAuthentication;
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -29,6 +31,10 @@ pub(super) const TICK: Duration = Duration::from_millis(100);
 /// values wait for scrapers.
 const MAX_REQUEST_BYTES: usize = 256 << 20;
 
+/// The number of threads that answer calls, and of those that handle the results of calls. When many tenants move,
+/// hundreds of calls arrive at once. A large tenant can block some threads for seconds.
+const MAX_THREADS: usize = 16;
+
 /// How often a stop checks whether other generators have everything.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -39,6 +45,7 @@ pub struct HomeCalls {
     pub homes: Homes,
     cluster: Cluster,
     connections: NodeConnections,
+    threads: Arc<Semaphore>,
     /// These tasks continue after the intake has closed.
     group: ShutdownGroup,
 }
@@ -50,6 +57,7 @@ impl HomeCalls {
             homes,
             cluster,
             connections: NodeConnections::default(),
+            threads: Arc::new(Semaphore::new(MAX_THREADS)),
             group: ShutdownGroup::default(),
         };
         let ticks = calls.clone();
@@ -65,12 +73,22 @@ impl HomeCalls {
             .group
             .spawn_until_shutdown("heartbeats", calls.cluster.clone().send_heartbeats());
         calls
+            .group
+            .spawn_until_shutdown("roster", calls.cluster.clone().flush_roster());
+        calls
     }
 
     /// Returns the gRPC method as a route for the internal listener. It authenticates nodes itself.
     pub fn routes(homes: Homes, authentication: NodeAuthentication) -> Router {
+        let threads = Arc::new(Semaphore::new(MAX_THREADS));
         let answer = async move |_, message: Bytes| {
-            let answered = spawn_blocking(move || homes.answer(message, Instant::now())).await;
+            // The thread has the permit, because it continues if the caller gives up.
+            let permit = threads.acquire_owned().await;
+            let answered = spawn_blocking(move || {
+                let _permit = permit;
+                homes.answer(message, Instant::now())
+            });
+            let answered = answered.await;
             let answered = answered.map_err(|error| Status::internal(error.to_string()))?;
             answered.map_err(|error| match error {
                 AnswerError::Malformed(_) => Status::invalid_argument(error.to_string()),
@@ -105,6 +123,7 @@ impl HomeCalls {
                 call.timeout,
             )
             .await;
+        let _permit = self.threads.acquire().await;
         self.blocking(|homes| homes.finish(call, response, Instant::now()))
             .await;
     }

@@ -428,8 +428,6 @@ async fn edge_halves_for_an_unreachable_generator_are_kept_for_the_next_start() 
     .await;
     process.stop().await;
     ring.leave().await;
-    // Otherwise the next process would wait a minute for the other generator.
-    std::fs::remove_file(data.path().join("data/state/generators")).unwrap();
 
     let process = start(&data, &plan).await;
     process.takes(0..100, Side::Server).await;

@@ -26,9 +26,9 @@ const STEP_MS: u64 = 25;
 pub(super) const TICK_MS: u64 = 100;
 
 /// The numbers of the nodes.
-pub(super) const GENERATORS: Range<usize> = 1..6;
-pub(super) const DISTRIBUTORS: [usize; 3] = [0, 6, 7];
-pub(super) const NODES: usize = 8;
+pub(super) const GENERATORS: Range<usize> = 1..9;
+pub(super) const DISTRIBUTORS: [usize; 3] = [0, 10, 9];
+pub(super) const NODES: usize = 11;
 
 /// The settings of one run.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +79,8 @@ pub(super) struct Cluster {
     /// The distributors that clients use.
     pub(super) entries: Vec<usize>,
     pub(super) loss_percent: u64,
+    /// The number of requests about tenants that each node has received.
+    pub(super) requests: [usize; NODES],
     pub(super) destination: Destination,
     pub(super) is_destination_down: bool,
     /// The first tenant has one generator, the second uses all.
@@ -107,6 +109,7 @@ impl Cluster {
             process: None,
             is_frozen: false,
             is_old: false,
+            disk_ms: 0,
             other_load: 0.0,
             spool: Spool::new(options.bug == Some(Bug::MovesBeforeDelivery)),
             metrics: HomeMetrics::default(),
@@ -124,6 +127,7 @@ impl Cluster {
             connected_ms: BTreeMap::new(),
             entries: vec![0],
             loss_percent: 0,
+            requests: [0; NODES],
             destination: Destination::default(),
             is_destination_down: false,
             tenants: ["small", "large"]
@@ -199,7 +203,7 @@ impl Cluster {
     pub(super) fn begin_stop(&mut self, number: usize) {
         self.note("stop of", number);
         let process = self.nodes[number].process.as_mut().unwrap();
-        process.homes.as_ref().unwrap().prepare_stop();
+        process.homes.as_ref().unwrap().prepare_stop(false);
         (process.member.state, process.leaving_ms) = (MemberState::Leaving, Some(self.now_ms));
     }
 
@@ -298,6 +302,9 @@ impl Cluster {
             crate::Generator::with_homes(homes.clone()).advance_stream_clocks(|| Some(now));
         }
         let heartbeats = process.voter.tick(&observation, now);
+        if (now_ms / TICK_MS).is_multiple_of(1 + node.disk_ms / TICK_MS) {
+            process.voter.flush();
+        }
         homes.tick(process.placement.clone(), now);
         match (
             process.leaving_ms.map(|at| now_ms - at),

@@ -179,11 +179,16 @@ impl Destination {
 
     /// Returns the longest time without samples of a tenant, including the present one.
     pub(super) fn longest_gap_ms(&self, now_ms: u64) -> u64 {
+        self.longest_gap_ms.max(self.silence_ms(now_ms))
+    }
+
+    /// Returns the longest time since the last sample of a tenant.
+    pub(super) fn silence_ms(&self, now_ms: u64) -> u64 {
         let gaps = self
             .arrived_ms
             .values()
             .map(|arrived_ms| now_ms - arrived_ms);
-        gaps.fold(self.longest_gap_ms, u64::max)
+        gaps.fold(0, u64::max)
     }
 
     /// Returns the longest time between the timestamps of a tenant, and its largest increase at one of them.

@@ -1,9 +1,10 @@
 //! The faults of nodes and links, and the scenarios that combine them.
 
 use super::Bug;
-use super::cluster::{Cluster, DISTRIBUTORS, NODES, TICK_MS};
+use super::cluster::{Cluster, DISTRIBUTORS, GENERATORS, NODES, TICK_MS};
 use super::network::Traffic::{self, Answers, Gossip, Requests};
 use super::node::COLLECTION_INTERVAL_MS;
+use super::restarts::DELIVERY_MS;
 
 const ALL: &[Traffic] = &[Gossip, Requests, Answers];
 
@@ -24,6 +25,8 @@ const CUTS: [(&str, &[Traffic], &[Traffic]); 10] = [
 /// The time that counts take from a helper to a confirmed copy.
 const UNCOPIED_MS: u64 = COLLECTION_INTERVAL_MS + 1_500;
 
+pub(super) const RETURN_MS: u64 = homes::limits::RETURN_TIME.as_millis() as u64;
+
 /// The longest time that one sample of a short backlog may stand for.
 const MAX_STEP_MS: u64 = 20_000;
 
@@ -38,11 +41,61 @@ impl Cluster {
         self.wait_between(4_000..6_000);
     }
 
+    /// Stops, pauses and slows down any generators at the same time, for up to a minute. Nothing crashes.
+    pub(super) fn stall(&mut self) {
+        let (before, generators, since_ms) = (self.running(), self.started(), self.now_ms);
+        for _ in 0..3 + generators.len() {
+            let homes = self.homes_of_small_tenant();
+            let is_home = !homes.is_empty() && self.random(0..3) == 0;
+            let number = self.pick(if is_home { &homes } else { &generators });
+            let (choice, disk_ms) = (self.random(0..5), self.random(0..3_000));
+            let node = &mut self.nodes[number];
+            match (&node.process, choice) {
+                (None, _) => self.start(number),
+                (Some(_), _) if node.is_frozen => {
+                    node.is_frozen = false;
+                    self.note("end of the freeze of", number);
+                }
+                (Some(process), 0 | 1) if process.leaving_ms.is_none() => self.begin_stop(number),
+                (Some(_), 2) => {
+                    node.disk_ms = disk_ms;
+                    self.note("slow disk of", number);
+                }
+                (Some(_), _) => {
+                    node.is_frozen = true;
+                    self.note("freeze of", number);
+                }
+            }
+            self.wait_between(0..3_000);
+        }
+        let rest_ms = (since_ms + 40_000).saturating_sub(self.now_ms);
+        let most_ms = self.pick(&[3_000, rest_ms as usize]) as u64;
+        self.wait_between(0..1 + most_ms);
+        // A stop that is in progress ends first.
+        for _ in 0..40 {
+            self.heal(&before);
+            self.wait(500);
+        }
+        self.nodes.iter_mut().for_each(|node| node.disk_ms = 0);
+    }
+
+    /// Lets generators crash for good, each after the previous one has a successor with another name.
+    pub(super) fn replace_one_by_one(&mut self) {
+        let first = self.started();
+        for (lost, new) in first.iter().zip(first.len() + 1..GENERATORS.end) {
+            self.crash(*lost, self.now_ms);
+            self.wait_between(0..5_000);
+            self.start(new);
+            self.wait_between(15_000..18_000);
+        }
+    }
+
     /// Breaks nodes outside a healthy core, and demands that the core counts while they stay broken.
     pub(super) fn break_minority(&mut self, duration_ms: u64) {
         let (before, since_ms) = (self.running(), self.now_ms);
         let mut broken = self.homes_of_small_tenant();
-        if self.started().len() == 5 {
+        let breaks_two = self.started().len() >= 5;
+        if breaks_two {
             broken.push(self.pick(&self.started()));
         }
         broken.extend(&DISTRIBUTORS[1..]);
@@ -52,6 +105,11 @@ impl Cluster {
                 .iter()
                 .for_each(|number| self.break_node(*number, since_ms));
             self.wait_between(8_000..10_000);
+        }
+        // A tenant whose home and copy are both out of reach waits for them.
+        let end_ms = self.now_ms + RETURN_MS * u64::from(breaks_two);
+        while self.now_ms < end_ms && self.destination.silence_ms(self.now_ms) > UNCOPIED_MS {
+            self.wait(COLLECTION_INTERVAL_MS);
         }
         self.demand_progress(duration_ms);
         self.heal(&before);
@@ -66,7 +124,7 @@ impl Cluster {
         self.wait(3_500);
         self.heal(&before);
         self.wait_between(4_000..6_000);
-        for number in [1, 3, 7] {
+        for number in [1, 3, DISTRIBUTORS[2]] {
             self.crash(number, self.now_ms);
             self.cut(number, CUTS[0], &before);
         }
@@ -145,7 +203,11 @@ impl Cluster {
             0 => self.crash(home, self.now_ms),
             1 => self.nodes[home].is_frozen = true,
             2 => self.cut(home, CUTS[0], &before),
-            _ => self.cut(home, CUTS[0], &most),
+            _ => {
+                self.cut(home, CUTS[0], &most);
+                // It may keep its quorum. Then it works, and waits for its successor until its deadline.
+                self.wait(DELIVERY_MS);
+            }
         }
         self.wait(COLLECTION_INTERVAL_MS + 5_000);
         if self.homes_of_small_tenant().is_empty() {
@@ -233,7 +295,9 @@ impl Cluster {
 
     /// Ends all faults of these nodes.
     fn heal(&mut self, nodes: &[usize]) {
-        self.log.push(format!("{} ms: all faults end", self.now_ms));
+        if !self.cuts.is_empty() || self.nodes.iter().any(|node| node.is_frozen) {
+            self.log.push(format!("{} ms: all faults end", self.now_ms));
+        }
         self.cuts.clear();
         self.nodes
             .iter_mut()

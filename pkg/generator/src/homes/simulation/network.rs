@@ -48,7 +48,7 @@ enum Exchange {
 
 impl Cluster {
     pub(super) fn passes(&self, traffic: Traffic, from: usize, to: usize) -> bool {
-        !self.cuts.contains(&(traffic, from, to))
+        from == to || !self.cuts.contains(&(traffic, from, to))
     }
 
     pub(super) fn send_heartbeats(&mut self, from: usize, heartbeats: Vec<(Member, Heartbeat)>) {
@@ -56,7 +56,7 @@ impl Cluster {
             self.send(
                 from,
                 &to,
-                CALL_TIMEOUT,
+                heartbeat.timeout(),
                 Exchange::Heartbeat(Box::new((heartbeat, None))),
             );
         }
@@ -64,7 +64,8 @@ impl Cluster {
 
     fn send(&mut self, from: usize, to: &Member, timeout: Duration, exchange: Exchange) {
         let to = to.token_seed as usize;
-        let connected_ms = self.connected_ms.get(&(from, to)).copied().unwrap_or(0);
+        let connected_ms = self.connected_ms.get(&(from, to)).filter(|_| from != to);
+        let connected_ms = connected_ms.copied().unwrap_or(0);
         let arrives_ms = Some(self.now_ms.max(connected_ms) + self.random(0..60));
         self.calls.push(InFlight {
             from: (from, self.nodes[from].running().unwrap().member.incarnation),
@@ -182,6 +183,7 @@ impl Cluster {
             _ if !arrives => {}
             (None, _) => call.is_refused = returns,
             (Some(process), Exchange::Heartbeat(both)) => {
+                call.ends_ms += node.disk_ms * u64::from(both.0.has_motion());
                 both.1 = Some(process.voter.answer(both.0.clone(), self.now())).filter(|_| returns);
             }
             (Some(process), Exchange::Records(call, response)) => {
@@ -192,6 +194,8 @@ impl Cluster {
             (Some(process), Exchange::Tenants(call, answer)) => {
                 *answer =
                     Some(self.answer(process.homes.as_ref().unwrap(), call)).filter(|_| returns);
+                let message = HomeRequests::decode(call.message.clone()).unwrap();
+                self.requests[node.number] += message.requests.len();
             }
         }
     }

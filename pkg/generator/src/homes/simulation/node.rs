@@ -44,6 +44,8 @@ pub(super) struct Node {
     pub(super) is_frozen: bool,
     /// Whether it starts with a version without homes. The series of such a generator are not simulated.
     pub(super) is_old: bool,
+    /// The time that a write of its roster takes.
+    pub(super) disk_ms: u64,
     /// The share of its CPUs that tenants use which cannot move.
     pub(super) other_load: f64,
     pub(super) spool: Spool,
@@ -96,8 +98,11 @@ impl Node {
             can_be_home: !self.is_old,
             ..member(self.number)
         };
-        if options.bug == Some(Bug::DoesNotWaitAfterARestart) {
-            let _ = std::fs::remove_file(self.directory.join("state/generators"));
+        let path = self.directory.join("votes.json");
+        if options.bug == Some(Bug::DoesNotWaitAfterARestart)
+            && let Ok(votes) = std::fs::read_to_string(&path)
+        {
+            std::fs::write(path, votes.replace("marked_by", "forgotten")).unwrap();
         }
         let own = homes::Identity {
             id: member.id.to_string(),
@@ -296,7 +301,6 @@ impl Process {
             members: members
                 .map(|member| (member.clone(), member.can_be_home))
                 .collect(),
-            stopped: Vec::new(),
             forgotten,
         }
     }

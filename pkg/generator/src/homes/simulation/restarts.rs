@@ -6,7 +6,7 @@ use super::cluster::Cluster;
 use super::network::Traffic;
 
 /// How long a generator that stops waits for the delivery of its samples. A stable ring may take half of that.
-const DELIVERY_MS: u64 = 10_000;
+pub(super) const DELIVERY_MS: u64 = 10_000;
 /// How long the ring must not have changed before the hand-over begins.
 const STABLE_MS: u64 = 1_500;
 

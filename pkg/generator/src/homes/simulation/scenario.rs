@@ -4,6 +4,7 @@ use placement::{MemberState, Shard};
 
 use super::Bug;
 use super::cluster::{Cluster, DISTRIBUTORS, GENERATORS, Options};
+use super::faults::RETURN_MS;
 use super::node::COLLECTION_INTERVAL_MS;
 
 /// The number of series, without overflow series, of tenants in runs with a limit. They send more span names.
@@ -18,6 +19,10 @@ pub(super) enum Scenario {
     RoughChanges,
     /// Generators crash, freeze or are cut off, one after the other.
     Failures,
+    /// Planned stops, pauses and slow disks coincide.
+    Stalls,
+    /// Generators are lost one after the other, and replaced under new names.
+    Replacements,
     /// A minority of the generators and most distributors stay broken, in some runs for 15 minutes.
     BrokenMinority,
     /// The holder of a copy is away for a moment. Later the zone of the home fails.
@@ -67,10 +72,11 @@ impl Scenario {
     fn max_gap_ms(self) -> u64 {
         match self {
             Self::Changes | Self::Imbalance | Self::Upgrade => COLLECTION_INTERVAL_MS + 2_000,
-            Self::Failures | Self::BrokenMinority | Self::ZoneFailure => {
+            Self::Failures | Self::Replacements | Self::BrokenMinority | Self::ZoneFailure => {
                 COLLECTION_INTERVAL_MS + 5_000
             }
             Self::RoughChanges
+            | Self::Stalls
             | Self::Chaos
             | Self::Blackout
             | Self::RestartsInAnOutage
@@ -141,8 +147,13 @@ pub(super) fn simulate(
     let mut cluster = Cluster::new(seed, options, directory.path());
     let generators = match scenario {
         Scenario::ZoneFailure => 4,
-        Scenario::BrokenMinority | Scenario::Blackout | Scenario::FailedStop => 3 + variant % 3,
-        Scenario::Chaos | Scenario::RestartsInAnOutage => 2 + variant % 4,
+        // Two of these generators have no seat.
+        _ if variant % 5 == 4 && scenario != Scenario::Replacements => 7,
+        Scenario::Replacements
+        | Scenario::BrokenMinority
+        | Scenario::Blackout
+        | Scenario::FailedStop => 3 + variant % 3,
+        Scenario::Chaos | Scenario::Stalls | Scenario::RestartsInAnOutage => 2 + variant % 4,
         _ => 2 + variant % 3,
     };
     if !scenario.is_planned() {
@@ -203,7 +214,8 @@ impl Cluster {
                 self.loss_percent = 0;
                 // A generator whose last calls were lost has saved its counts, and must run once more.
                 for number in GENERATORS {
-                    if self.nodes[number].process.is_none() {
+                    if self.nodes[number].process.is_none() && self.nodes[number].directory.exists()
+                    {
                         self.start(number);
                     }
                 }
@@ -212,6 +224,8 @@ impl Cluster {
             Scenario::BrokenMinority => {
                 self.break_minority(if variant % 16 == 15 { 900_000 } else { 12_000 })
             }
+            Scenario::Stalls => self.stall(),
+            Scenario::Replacements => self.replace_one_by_one(),
             Scenario::ZoneFailure => self.fail_zone(),
             Scenario::Chaos => self.cause_chaos(),
             Scenario::Blackout => self.black_out(),
@@ -330,9 +344,12 @@ impl Cluster {
         let gap_ms = self.destination.longest_gap_ms(self.now_ms);
         // Samples wait for the records that a new home lacks, or for a partition without a working reader.
         let waits_for_records = self.options.has_topic && !scenario.is_planned();
+        // With two broken generators, a tenant may wait for its home and its copy.
+        let may_wait = scenario == Scenario::BrokenMinority && self.started().len() >= 5;
         if gap_ms
             > scenario
                 .max_gap_ms()
+                .saturating_add(RETURN_MS * u64::from(may_wait))
                 .saturating_add(10_000 * u64::from(self.options.has_topic))
             && !waits_for_records
         {

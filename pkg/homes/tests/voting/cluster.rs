@@ -1,5 +1,4 @@
-//! A seeded simulation of [`Voting`] alone: lost and late calls, one-way cuts, crashes, joins and planned stops.
-#![cfg(test)]
+//! Nodes with a disk, and a network that loses and delays their calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,23 +10,28 @@ use spanmill_homes::{
     Failure, Gossip, Heartbeat, Identity, Phase, Roster, Sighting, Stored, View, Voting,
 };
 
-const SECOND: u64 = 1000;
-const MINUTE: u64 = 60 * SECOND;
+pub(crate) const SECOND: u64 = 1000;
+pub(crate) const MINUTE: u64 = 60 * SECOND;
 const TIMEOUT_MS: u64 = spanmill_homes::limits::CALL_TIMEOUT.as_millis() as u64;
 
-struct Node {
-    own: Identity,
-    voting: Option<Voting>,
+pub(crate) struct Node {
+    pub(crate) own: Identity,
+    pub(crate) voting: Option<Voting>,
     disk: Stored,
-    phase: Phase,
+    pub(crate) phase: Phase,
+    pub(crate) is_retiring: bool,
+    /// The time that a write to its disk takes.
+    pub(crate) disk_ms: u64,
+    /// The number of heartbeats that it has sent and received.
+    pub(crate) calls: u64,
     started_ms: u64,
     clock_lead_ms: u64,
     /// The view that was checked last. A stopped node would start with its roster and its seal.
-    view: Arc<View>,
+    pub(crate) view: Arc<View>,
 }
 
 #[derive(Clone, Copy)]
-struct Call {
+pub(crate) struct Call {
     from: usize,
     to: usize,
     /// The incarnation that waits for the answer; 0 after a timeout.
@@ -35,41 +39,28 @@ struct Call {
     sent: Duration,
 }
 
-enum Message {
+pub(crate) enum Message {
     Request(Heartbeat),
+    /// The answer to a motion, which waits for the disk of the process with this incarnation.
+    Flush(u64, Heartbeat),
     Answer(Result<Heartbeat, Failure>),
 }
 
-struct Cluster {
-    random: SmallRng,
-    now_ms: u64,
+pub(crate) struct Cluster {
+    pub(crate) random: SmallRng,
+    pub(crate) now_ms: u64,
     tick_ms: u64,
-    nodes: Vec<Node>,
-    network: BTreeMap<u64, Vec<(Call, Message)>>,
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) network: BTreeMap<u64, Vec<(Call, Message)>>,
     /// The calls that fail, by caller and callee.
-    cuts: BTreeSet<(usize, usize)>,
+    pub(crate) cuts: BTreeSet<(usize, usize)>,
     /// Whether gossip has forgotten the nodes behind a cut.
-    forgets: bool,
+    pub(crate) forgets: bool,
     loss: f64,
-    max_delay_ms: u64,
+    pub(crate) max_delay_ms: u64,
     /// Each roster that a node has adopted, by its origin and the epoch before it. New generators start
     /// another origin if most generators that they know have no roster.
-    successors: BTreeMap<(u64, u64), Arc<Roster>>,
-}
-
-fn seeds(default: u64) -> impl Iterator<Item = u64> {
-    let setting = |name| {
-        std::env::var(name)
-            .ok()
-            .map(|value| value.parse::<u64>().unwrap())
-    };
-    // `make test-full` starts at a random seed.
-    let first = std::env::var("SPANMILL_SIMULATION_SEEDS").map_or(0, |seeds| {
-        seeds.split("..").next().unwrap().parse().unwrap()
-    });
-    let all = first..first + default * setting("SPANMILL_VOTING_SCALE").unwrap_or(1);
-    let seeds = setting("SPANMILL_VOTING_SEED").map_or(all, |seed| seed..seed + 1);
-    seeds.inspect(|seed| println!("seed {seed}"))
+    pub(crate) successors: BTreeMap<(u64, u64), Arc<Roster>>,
 }
 
 fn failure(is_refused: bool) -> Message {
@@ -81,7 +72,7 @@ fn failure(is_refused: bool) -> Message {
 
 impl Cluster {
     /// Starts a healthy cluster. The generators come first, then up to three distributors.
-    fn new(seed: u64, generators: usize) -> Self {
+    pub(crate) fn new(seed: u64, generators: usize) -> Self {
         let mut cluster = Self {
             random: SmallRng::seed_from_u64(seed),
             now_ms: 0,
@@ -98,11 +89,11 @@ impl Cluster {
             cluster.join(node < generators);
         }
         cluster.run(5 * SECOND);
-        cluster.assert_all_vote();
+        cluster.assert_all_work();
         cluster
     }
 
-    fn join(&mut self, is_generator: bool) -> usize {
+    pub(crate) fn join(&mut self, is_generator: bool) -> usize {
         let node = self.nodes.len();
         // Ties are decided by id, so new nodes must not always be last.
         let id = format!("{}{node}", self.random.random_range('a'..='z'));
@@ -110,11 +101,15 @@ impl Cluster {
             own: Identity {
                 id,
                 is_generator,
+                zone: (node % 3).to_string(),
                 ..Identity::default()
             },
             voting: None,
             disk: Stored::default(),
             phase: Phase::Running,
+            is_retiring: false,
+            disk_ms: 0,
+            calls: 0,
             started_ms: 0,
             clock_lead_ms: self.random.random_range(1..20 * SECOND),
             view: Arc::default(),
@@ -124,7 +119,7 @@ impl Cluster {
     }
 
     /// Starts a process, in place of any that runs. It keeps its memory only after a planned stop.
-    fn start(&mut self, node: usize) {
+    pub(crate) fn start(&mut self, node: usize) {
         let node = &mut self.nodes[node];
         node.own.incarnation += 1;
         if node.phase != Phase::Finished {
@@ -135,7 +130,7 @@ impl Cluster {
         node.voting = Some(Voting::new(node.own.clone(), node.disk.clone(), clock_ms));
     }
 
-    fn cut(&mut self, one: usize, other: usize) {
+    pub(crate) fn cut(&mut self, one: usize, other: usize) {
         self.cuts.extend([(one, other), (other, one)]);
     }
 
@@ -143,6 +138,7 @@ impl Cluster {
         let own = &self.nodes[observer];
         let mut gossip = Gossip {
             phase: own.phase,
+            is_retiring: own.is_retiring,
             proven_epoch: own.view.epoch(),
             ..Gossip::default()
         };
@@ -152,7 +148,6 @@ impl Cluster {
                 continue;
             }
             if node.phase == Phase::Finished {
-                gossip.stopped.push(node.own.id.clone());
                 continue;
             }
             gossip.nodes.push(Sighting {
@@ -178,9 +173,6 @@ impl Cluster {
         let voting = node.voting.as_mut()?;
         voting.set_time(uptime, (self.now_ms + node.clock_lead_ms) as i64);
         let result = action(voting);
-        if let Some(stored) = voting.take_changed().filter(|_| node.own.is_generator) {
-            node.disk = stored.clone();
-        }
         if !Arc::ptr_eq(&node.view, voting.view()) {
             node.view = Arc::clone(voting.view());
             if let Some(roster) = node.view.roster.clone() {
@@ -188,6 +180,14 @@ impl Cluster {
             }
         }
         Some(result)
+    }
+
+    fn flush(&mut self, node: usize) {
+        let node = &mut self.nodes[node];
+        let voting = node.voting.as_mut().filter(|_| node.own.is_generator);
+        if let Some(stored) = voting.and_then(Voting::take_changed) {
+            node.disk = stored.clone();
+        }
     }
 
     fn check(&mut self, roster: &Arc<Roster>) {
@@ -241,6 +241,9 @@ impl Cluster {
     }
 
     fn transmit(&mut self, call: Call, message: Message) {
+        if call.from == call.to {
+            return self.schedule(0, call, message);
+        }
         let is_cut = self.cuts.contains(&(call.from, call.to));
         if !is_cut && !self.random.random_bool(self.loss) {
             let delay_ms = self.random.random_range(1..=self.max_delay_ms);
@@ -272,12 +275,31 @@ impl Cluster {
                 incarnation: self.nodes[from].own.incarnation,
                 sent: self.uptime(from),
             };
+            self.nodes[from].calls += 1;
+            self.nodes[call.to].calls += 1;
             self.transmit(call, Message::Request(heartbeat));
         }
     }
 
     fn deliver(&mut self, call: Call, message: Message) {
         match message {
+            Message::Request(heartbeat) if heartbeat.has_motion() => {
+                match self.step(call.to, |voting| voting.answer(heartbeat)) {
+                    Some(answer) => {
+                        let node = &self.nodes[call.to];
+                        let message = Message::Flush(node.own.incarnation, answer);
+                        self.schedule(node.disk_ms, call, message);
+                    }
+                    None => self.transmit(call, failure(true)),
+                }
+            }
+            Message::Flush(incarnation, answer) => {
+                let node = &self.nodes[call.to];
+                if node.voting.is_some() && node.own.incarnation == incarnation {
+                    self.flush(call.to);
+                    self.transmit(call, Message::Answer(Ok(answer)));
+                }
+            }
             Message::Request(heartbeat) => {
                 let answer = self.step(call.to, |voting| {
                     Message::Answer(Ok(voting.answer(heartbeat)))
@@ -294,7 +316,7 @@ impl Cluster {
         }
     }
 
-    fn run(&mut self, duration_ms: u64) {
+    pub(crate) fn run(&mut self, duration_ms: u64) {
         for _ in 0..duration_ms / self.tick_ms {
             let next_tick_ms = self.now_ms + self.tick_ms;
             while let Some(due) = self
@@ -311,27 +333,54 @@ impl Cluster {
             for index in 0..self.nodes.len() {
                 let gossip = self.gossip(index);
                 self.step_and_send(index, |voting| voting.tick(gossip));
-                let node = &mut self.nodes[index];
-                if node.phase == Phase::Leaving
-                    && node.voting.take_if(|voting| !voting.is_needed()).is_some()
-                {
-                    node.phase = Phase::Finished;
+                let node = &self.nodes[index];
+                let ends = node.phase == Phase::Leaving
+                    && node.voting.as_ref().is_some_and(|it| !it.is_needed());
+                if ends || self.random.random_range(0..=node.disk_ms / self.tick_ms) == 0 {
+                    self.flush(index);
+                }
+                if ends {
+                    (self.nodes[index].voting, self.nodes[index].phase) = (None, Phase::Finished);
                 }
             }
         }
     }
 
+    /// Stops a generator as planned. Like a real one, it waits for the others for a limited time.
+    pub(crate) fn stop(&mut self, node: usize) {
+        self.nodes[node].phase = Phase::Leaving;
+        for _ in 0..150 {
+            if self.nodes[node].voting.is_some() {
+                self.run(100);
+            }
+        }
+        self.flush(node);
+        (self.nodes[node].voting, self.nodes[node].phase) = (None, Phase::Finished);
+    }
+
+    /// Returns the voters that a node knows.
+    pub(crate) fn voters(&self, node: usize) -> Vec<usize> {
+        let voters = &self.nodes[node]
+            .view
+            .roster
+            .as_ref()
+            .unwrap()
+            .current
+            .voters;
+        voters.keys().map(|id| id[1..].parse().unwrap()).collect()
+    }
+
     /// Runs with few ticks, to save CPU time.
-    fn run_long(&mut self, duration_ms: u64) {
+    pub(crate) fn run_long(&mut self, duration_ms: u64) {
         self.tick_ms = 900;
         self.run(duration_ms);
         self.tick_ms = 100;
     }
 
-    fn add_random_fault(&mut self) {
+    pub(crate) fn add_random_fault(&mut self) {
         let count = self.nodes.len();
         let [node, other] = [(); 2].map(|()| self.random.random_range(0..count));
-        match self.random.random_range(0..12) {
+        match self.random.random_range(0..13) {
             0 | 1 => _ = self.cuts.insert((node, other)),
             2 => self.cuts.extend((0..count).map(|from| (from, node))),
             3 => {
@@ -340,162 +389,54 @@ impl Cluster {
             }
             4 => self.cuts.clear(),
             5 => self.nodes[node].voting = None,
-            6 if count < 8 => _ = self.join(other % 3 != 0),
+            6 if count < 10 => _ = self.join(other % 3 != 0),
             7 if self.nodes[node].own.is_generator && self.nodes[node].voting.is_some() => {
                 self.nodes[node].phase = Phase::Leaving
             }
             8 => self.loss = self.random.random_range(0.0..0.4),
             9 => self.max_delay_ms = self.random.random_range(1..700),
+            10 => self.nodes[node].disk_ms = self.random.random_range(0..3 * SECOND),
             _ => self.start(node),
         }
     }
 
-    fn split(&mut self, sides: &[bool]) {
+    pub(crate) fn split(&mut self, sides: &[bool]) {
         let pairs = (0..sides.len()).flat_map(|from| (0..sides.len()).map(move |to| (from, to)));
         self.cuts = pairs
             .filter(|(from, to)| sides[*from] != sides[*to])
             .collect();
     }
 
-    fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         println!("{} ms: the faults end", self.now_ms);
         (self.cuts, self.loss, self.max_delay_ms) = (BTreeSet::new(), 0.0, 5);
         for node in 0..self.nodes.len() {
+            self.nodes[node].disk_ms = 0;
             if self.nodes[node].voting.is_none() || self.nodes[node].phase != Phase::Running {
                 self.start(node);
             }
         }
         self.run(12 * SECOND);
-        self.assert_all_vote();
+        self.assert_all_work();
     }
 
-    fn can_write(&self, node: usize) -> bool {
+    pub(crate) fn can_write(&self, node: usize) -> bool {
         let view = &self.nodes[node].view;
         view.own.has_quorum && !view.is_sealed
     }
 
-    fn assert_all_vote(&self) {
-        let last = &self.nodes[0].view.roster.as_ref().unwrap().current;
-        assert_eq!(last.casting_vote, None);
-        for (index, Node { own, view, .. }) in self.nodes.iter().enumerate() {
-            let votes =
-                view.epoch() == last.number && last.voters.get(&own.id) == Some(&own.memory);
-            assert!(
-                !own.is_generator || votes && self.can_write(index),
-                "{view:?}"
-            );
+    /// Checks that the running generators can write, and that five of them vote, or all.
+    pub(crate) fn assert_all_work(&self) {
+        let runs = |node: &&Node| node.own.is_generator && node.voting.is_some();
+        let running: Vec<_> = self.nodes.iter().filter(runs).collect();
+        let last = &running[0].view.roster.as_ref().unwrap().current;
+        for Node { view, .. } in &running {
+            let works = view.epoch() == last.number && view.own.has_quorum && !view.is_sealed;
+            assert!(works, "{view:?}");
         }
+        let votes = |node: &&&Node| last.voters.get(&node.own.id) == Some(&node.own.memory);
+        let seats = running.len().min(5);
+        let found = (running.iter().filter(votes).count(), last.voters.len());
+        assert_eq!(found, (seats, seats), "{last:?}");
     }
-}
-
-#[test]
-fn each_epoch_has_one_successor_and_all_vote_after_healing() {
-    for seed in seeds(150) {
-        let mut cluster = Cluster::new(seed, 1 + seed as usize % 5);
-        for _ in 0..30 {
-            cluster.add_random_fault();
-            let pause_ms = cluster.random.random_range(0..3 * SECOND);
-            cluster.run(pause_ms);
-        }
-        cluster.heal();
-    }
-}
-
-#[test]
-fn a_minority_with_new_generators_has_no_quorum_in_a_split_of_an_hour() {
-    for seed in seeds(1) {
-        let mut cluster = Cluster::new(seed, 3);
-        // The minority also has all distributors.
-        let mut is_majority: Vec<_> = (0..cluster.nodes.len()).map(|node| node < 2).collect();
-        for minute in 0..65 {
-            cluster.forgets = minute >= 10;
-            if minute == 15 {
-                for _ in 0..3 {
-                    cluster.join(true);
-                }
-                is_majority.resize(cluster.nodes.len(), false);
-            }
-            if minute == 30 {
-                cluster.start(2);
-            }
-            cluster.split(&is_majority);
-            cluster.run_long(MINUTE);
-            let has_quorum = cluster.nodes.iter().map(|node| node.view.own.has_quorum);
-            assert_eq!(
-                has_quorum.collect::<Vec<_>>(),
-                is_majority,
-                "minute {minute}"
-            );
-        }
-        cluster.heal();
-    }
-}
-
-#[test]
-fn exactly_one_side_of_a_split_writes() {
-    for seed in seeds(30) {
-        let generators = 2 + seed as usize % 5;
-        let mut cluster = Cluster::new(seed, generators);
-        let sides: Vec<bool> = (0..cluster.nodes.len())
-            .map(|_| cluster.random.random())
-            .collect();
-        cluster.split(&sides);
-        cluster.run(5 * SECOND);
-        let winners = (0..generators).map(|node| cluster.can_write(node) == sides[node]);
-        assert_eq!(winners.collect::<BTreeSet<_>>().len(), 1, "{sides:?}");
-        assert!((0..generators).any(|node| cluster.can_write(node)));
-    }
-}
-
-#[test]
-fn the_roster_comes_to_rest_under_a_lasting_partial_cut() {
-    for seed in seeds(30) {
-        let generators = 3 + seed as usize % 4;
-        let mut cluster = Cluster::new(seed, generators);
-        for one in 0..cluster.nodes.len() {
-            for other in 0..one {
-                match cluster.random.random_range(0..6) {
-                    0 => cluster.cut(one, other),
-                    1 => _ = cluster.cuts.insert((one, other)),
-                    2 => _ = cluster.cuts.insert((other, one)),
-                    _ => {}
-                }
-            }
-        }
-        cluster.start(0);
-        // Absent voters are removed after ten minutes.
-        for pause_ms in [20 * SECOND, 10 * MINUTE] {
-            cluster.run_long(pause_ms);
-            let before = cluster.successors.len();
-            cluster.run(15 * SECOND);
-            let views = cluster
-                .nodes
-                .iter()
-                .map(|node| (&node.own.id, node.view.peers.keys()));
-            // A voter that few others reach is removed and added again, once in ten minutes.
-            assert!(
-                cluster.successors.len() <= before + 2,
-                "{:?}",
-                views.collect::<Vec<_>>()
-            );
-        }
-        cluster.heal();
-    }
-}
-
-#[test]
-fn heartbeats_without_news_do_not_grow_with_the_cluster() {
-    let mut cluster = Cluster::new(1, 30);
-    cluster.run(5 * SECOND);
-    let mut sizes = Vec::new();
-    // Long enough that messages are in transit whenever the simulation stops.
-    cluster.max_delay_ms = 300;
-    cluster.run(SECOND);
-    for (_, message) in cluster.network.values().flatten() {
-        if let Message::Request(heartbeat) | Message::Answer(Ok(heartbeat)) = message {
-            sizes.push(serde_json::to_vec(heartbeat).unwrap().len());
-        }
-    }
-    let largest = sizes.into_iter().max().unwrap();
-    assert!(largest < 320, "{largest} bytes");
 }

@@ -1,0 +1,111 @@
+//! The rules that apply while a cluster has generators of an earlier version.
+//!
+//! Version 0.1.0 differs only in its [`seats`]. Version 88b52431 has no roster: while the ring lists such a generator,
+//! the cluster is *mixed*, and all generators follow that version's weaker rules. Their requests have the epoch 0.
+//! docs/internals/home-protocol.md describes the effects.
+
+use std::time::Duration;
+
+use crate::limits::{MAX_VOTERS, SETTLING, SILENCE};
+use crate::messages::{Increments, Mark};
+use crate::roster::{NodeId, Roster};
+use crate::view::{Peer, View};
+use crate::voting::Gossip;
+
+/// Returns the largest number of voters. Generators of version 0.1.0 would give a seat to all others again.
+pub(crate) fn seats(do_all_limit_voters: bool) -> usize {
+    if do_all_limit_voters {
+        MAX_VOTERS
+    } else {
+        usize::MAX
+    }
+}
+
+/// Returns the time after a start in which the other generators appear. Gossip takes longer than heartbeats.
+pub(crate) fn settling_time(is_mixed: bool) -> Duration {
+    if is_mixed { SILENCE } else { SETTLING }
+}
+
+/// Returns whether a request or a state is from a mixed cluster. All generators vote on it, and it needs no proof.
+pub(crate) fn lacks_epoch(epoch: u64) -> bool {
+    epoch == 0
+}
+
+impl Gossip {
+    pub(crate) fn is_mixed(&self) -> bool {
+        let mut nodes = self.nodes.iter();
+        nodes.any(|seen| seen.node.is_generator && !seen.can_vote)
+    }
+
+    /// Returns whether half of the nodes are alive, or all generators.
+    pub(crate) fn has_quorum_of_earlier_versions(&self) -> bool {
+        let dead = self.nodes.iter().filter(|seen| !seen.is_alive);
+        2 * dead.clone().count() <= self.nodes.len().max(2)
+            || !dead.clone().any(|seen| seen.node.is_generator)
+    }
+
+    /// Returns the generators that send no heartbeats. They count as within reach while their gossip arrives.
+    pub(crate) fn peers_without_a_roster(&self) -> impl Iterator<Item = (NodeId, Peer)> {
+        let nodes = self.nodes.iter();
+        let earlier =
+            nodes.filter(|seen| seen.node.is_generator && seen.is_alive && !seen.can_vote);
+        earlier.map(|seen| {
+            let peer = Peer {
+                incarnation: seen.node.incarnation,
+                memory: seen.node.memory,
+                zone: seen.node.zone.clone(),
+                has_quorum: true,
+                is_leaving: seen.is_leaving,
+                ..Peer::default()
+            };
+            (seen.node.id.clone(), peer)
+        })
+    }
+}
+
+impl View {
+    /// Returns the roster, unless the cluster is mixed. Then gossip decides the quorum.
+    pub(crate) fn roster_in_force(&self) -> Option<&Roster> {
+        self.roster.as_deref().filter(|_| !self.is_mixed)
+    }
+
+    /// Returns whether a poll needs the answers of all generators within reach, because quorums need not overlap.
+    pub(crate) fn needs_all_answers(&self) -> bool {
+        self.is_mixed
+    }
+
+    /// Returns whether samples must wait for a copy, because the next home would ignore their mark.
+    pub(crate) fn needs_copy_to_write(&self) -> bool {
+        self.is_mixed
+    }
+
+    /// Returns whether helpers repeat increments at any home. Then none may be relayed, and a replaced home must not
+    /// pass its counts on.
+    pub(crate) fn repeats_increments_anywhere(&self) -> bool {
+        self.is_mixed
+    }
+
+    /// Returns whether other generators respect that a home without processors yields its tenant.
+    pub fn lets_unfit_homes_yield(&self) -> bool {
+        !self.is_mixed
+    }
+
+    /// Returns whether the next process may be of a version that keeps no votes, or none up to date.
+    pub fn may_restart_without_votes(&self) -> bool {
+        self.is_mixed
+    }
+}
+
+impl Mark {
+    /// Returns whether a copy with this mark may be a final state, which a claim came too late to fetch.
+    pub(crate) fn may_be_final(&self) -> bool {
+        lacks_epoch(self.epoch)
+    }
+}
+
+impl Increments {
+    /// Returns whether any home may take them. Its state says whether it has them already.
+    pub(crate) fn is_for_any_home(&self) -> bool {
+        self.for_memory == 0
+    }
+}
