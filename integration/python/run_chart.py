@@ -71,7 +71,7 @@ class Cluster:
                     (directory / file).write_text(moved(text))
         secret = self.resources["Secret", "spanmill-cluster"]["data"]
         env = {key: base64.b64decode(value).decode() for key, value in secret.items()}
-        fields = {"metadata.name": f"{name}-0", "status.podIP": address}
+        fields = {"metadata.name": f"{name}-0", "metadata.namespace": "tracing", "status.podIP": address}
         for entry in container["env"]:
             env[entry["name"]] = entry.get("value") or fields.get(entry["valueFrom"]["fieldRef"]["fieldPath"], "")
         command = ["nsenter", f"--net=/run/netns/{pod}", self.programs / "spanmill", *map(moved, container["args"])]

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use app::{Options, Shown, Target};
 use clap::{ArgAction, Parser};
 
+use crate::cluster_flags::ClusterFlags;
 use crate::tempo_flags::{TempoFlags, without_other_modules};
 
 /// Turns OpenTelemetry traces into Prometheus metrics, for many tenants.
@@ -101,6 +102,9 @@ pub(crate) struct Args {
     #[command(flatten)]
     tempo: TempoFlags,
 
+    #[command(flatten)]
+    cluster: ClusterFlags,
+
     /// Flags for modules of Tempo that spanmill does not have. They are ignored with a warning.
     #[arg(skip)]
     flags_of_other_modules: Vec<String>,
@@ -148,7 +152,7 @@ impl Args {
             expand_env: self.expand_env,
             target: self.target,
             listen_address: self.listen_address.and_then(|address| address.0),
-            settings: self.tempo.settings(),
+            settings: [self.tempo.settings(), self.cluster.settings()].concat(),
             ignored_flags: [self.tempo.ignored(), self.flags_of_other_modules.clone()].concat(),
         }
     }
@@ -260,6 +264,16 @@ mod tests {
         );
         let off = options("-multitenancy.enabled=false").settings;
         assert_eq!(off.first().unwrap().value, "false");
+    }
+
+    #[test]
+    fn name_of_an_installation_is_always_text_and_may_be_empty() {
+        for (name, want) in [("123", &["'123'"][..]), ("a'b", &["'a''b'"]), ("", &[])] {
+            let line = format!("--memberlist.installation={name}");
+            let settings = parse(&line).unwrap().options().settings;
+            let values: Vec<_> = settings.iter().map(|it| it.value.as_str()).collect();
+            assert_eq!(values, want);
+        }
     }
 
     #[test]

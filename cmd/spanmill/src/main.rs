@@ -1,6 +1,7 @@
 //! The `spanmill` program: reads the command line, configures the allocator, and runs `pkg/app`.
 
 mod args;
+mod cluster_flags;
 mod tempo_flags;
 
 use std::env;

@@ -101,7 +101,7 @@ pub(crate) struct TempoFlags {
     enable_go_runtime_metrics: Option<String>,
 }
 
-const HEADING: &str = "Settings (override the configuration file)";
+pub(crate) const HEADING: &str = "Settings (override the configuration file)";
 
 impl TempoFlags {
     /// Returns the settings that were set by flags.

@@ -53,6 +53,16 @@ homelab:
     StatefulSet-generator/spec/volumeClaimTemplates: null
     Ingress/spec/rules/0/host: spanmill.example.com
     NetworkPolicy-distributor/spec/ingress/1: {ports: [{port: otlp-http}, {port: http}]}
+the namespace names the installation:
+  has:
+    distributor/spec/containers/0/env/4: {name: SPANMILL_INSTALLATION, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+    generator/spec/containers/0/env/4/name: SPANMILL_INSTALLATION
+    config/memberlist/installation: null
+own name of the installation:
+  values: {config: {memberlist: {installation: eu-tracing}}}
+  has:
+    distributor/spec/containers/0/env/4: null
+    config/memberlist/installation: eu-tracing
 values-of-a-role:
   values:
     nodeSelector: {pool: all, disk: ssd}

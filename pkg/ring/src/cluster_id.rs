@@ -1,14 +1,20 @@
-//! The cluster id: a random number that keeps clusters apart even if they have the same
+//! The cluster id: a number that keeps clusters apart even if they have the same
 //! `cluster_label` and gossip key.
 //!
 //! The nodes of a new cluster start at the same time, so none of them can choose the id alone. Each
 //! proposes one, the lowest proposal spreads, and it becomes final when all members have agreed on it
 //! for some time. Nodes with different final ids reject each other's gossip.
+//!
+//! Nodes with `memberlist.installation` propose the id that is derived from it, so parts that start
+//! apart choose the same one. Their cluster may be older than that setting, and have a random id. A
+//! derived id therefore gives way to any other id of the same installation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+
+use xxhash_rust::xxh3::xxh3_64;
 
 /// How long all members must have the same proposal before it is final.
 const AGREEMENT_TIME: Duration = Duration::from_secs(10);
@@ -31,8 +37,10 @@ pub struct ClusterId(pub(crate) u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClaimedId {
     pub(crate) id: ClusterId,
-    /// Whether it can no longer change. Otherwise it is a proposal.
+    /// Whether it is chosen. Otherwise it is a proposal.
     pub(crate) is_final: bool,
+    /// The id that is derived from the node's installation, if it has one.
+    pub(crate) installation: Option<ClusterId>,
 }
 
 /// Whether a message may be processed.
@@ -61,6 +69,11 @@ impl ClusterId {
         let id = u64::from_str_radix(text, 16).ok()?;
         (text.len() == 16).then_some(Self(id))
     }
+
+    /// Derives the id of an installation. All releases must derive the same one.
+    pub(crate) fn of_installation(label: &str, installation: &str) -> Self {
+        Self(xxh3_64(format!("{label}/{installation}").as_bytes()))
+    }
 }
 
 impl fmt::Display for ClusterId {
@@ -69,13 +82,24 @@ impl fmt::Display for ClusterId {
     }
 }
 
+impl ClaimedId {
+    fn is_derived(self) -> bool {
+        self.installation == Some(self.id)
+    }
+}
+
 impl IdElection {
-    /// Starts with a known id, or else with a random proposal.
-    pub(crate) fn new(known: Option<ClusterId>, proposal: u64) -> Self {
+    /// Starts with a known id. Without one, it proposes that of the installation, or else a random one.
+    pub(crate) fn new(
+        known: Option<ClusterId>,
+        installation: Option<ClusterId>,
+        random: u64,
+    ) -> Self {
         Self {
             own: ClaimedId {
-                id: known.unwrap_or(ClusterId(proposal)),
+                id: known.or(installation).unwrap_or(ClusterId(random)),
                 is_final: known.is_some(),
+                installation,
             },
             agreed_since: None,
             first_vote: None,
@@ -95,12 +119,22 @@ impl IdElection {
         seeds: &BTreeSet<SocketAddr>,
         now: Instant,
     ) -> Admission {
+        let installations = self.own.installation.zip(theirs.installation);
+        if installations.is_some_and(|(own, other)| own != other) {
+            return Admission::Rejected;
+        }
+        let is_same_installation = installations.is_some();
         match (self.own.is_final, theirs.is_final) {
-            (_, true) if theirs.id == self.own.id => self.own = theirs,
+            (_, true) if theirs.id == self.own.id => self.own.is_final = true,
+            (true, true) if is_same_installation && self.own.is_derived() => {
+                self.own.id = theirs.id;
+            }
+            // The sender adopts this node's id when it gets the response.
+            (true, true) if is_same_installation && theirs.is_derived() => {}
             (true, true) => return Admission::Rejected,
             (false, true) => return self.vote(from, theirs.id, seeds, now),
             (false, false) if theirs.id < self.own.id => {
-                self.own = theirs;
+                self.own.id = theirs.id;
                 self.agreed_since = None;
             }
             (_, false) => {}
@@ -137,10 +171,7 @@ impl IdElection {
         if 2 * in_favor <= total {
             return Admission::Rejected;
         }
-        self.own = ClaimedId {
-            id: candidate,
-            is_final: true,
-        };
+        (self.own.id, self.own.is_final) = (candidate, true);
         self.votes.clear();
         Admission::Accepted
     }
@@ -171,13 +202,14 @@ mod tests {
         ClaimedId {
             id: ClusterId(id),
             is_final,
+            installation: None,
         }
     }
 
     #[test]
     fn lowest_proposal_becomes_final_when_all_seed_nodes_agree() {
         let (now, seeds) = (Instant::now(), BTreeSet::new());
-        let mut election = IdElection::new(None, 5);
+        let mut election = IdElection::new(None, None, 5);
         for proposal in [3, 4] {
             election.receive(address(1), claimed(proposal, false), &seeds, now);
         }
@@ -199,7 +231,7 @@ mod tests {
             ("no seed node runs", &[(9, 7)], Some(7)),
             ("a tie", &[(1, 8), (2, 7)], None),
         ] {
-            let (mut election, start) = (IdElection::new(None, 1), Instant::now());
+            let (mut election, start) = (IdElection::new(None, None, 1), Instant::now());
             for now in [start, start + VOTE_TIME] {
                 for (port, id) in votes {
                     election.receive(address(*port), claimed(*id, true), &seeds, now);
@@ -208,5 +240,64 @@ mod tests {
             let own = election.own();
             assert_eq!(own.is_final.then_some(own.id.0), want, "{case}");
         }
+    }
+
+    #[test]
+    fn parts_of_one_installation_reunite_and_others_stay_apart() {
+        let (a, b) = (Some(10), Some(20));
+        // Each part has a stored id and an installation. Without an id, it chooses one while it is alone.
+        for (case, parts, want) in [
+            ("both have empty disks", [(None, a), (None, a)], Some(10)),
+            (
+                "one has an empty disk",
+                [(None, a), (Some(10), a)],
+                Some(10),
+            ),
+            ("the cluster is older", [(None, a), (Some(77), a)], Some(77)),
+            (
+                "a rolling upgrade",
+                [(Some(7), a), (Some(7), None)],
+                Some(7),
+            ),
+            ("two older clusters", [(Some(7), a), (Some(8), a)], None),
+            ("two installations", [(None, a), (None, b)], None),
+            ("a copied disk", [(Some(7), a), (Some(7), b)], None),
+            ("an unnamed cluster", [(None, a), (Some(7), None)], None),
+        ] {
+            for order in [[0, 1], [1, 0]] {
+                let (now, seeds) = (Instant::now(), BTreeSet::new());
+                let [mut first, mut second] = order.map(|index: usize| {
+                    let (known, installation) = parts[index];
+                    let (known, installation) = (known.map(ClusterId), installation.map(ClusterId));
+                    let mut part = IdElection::new(known, installation, index as u64);
+                    part.update(true, true, now);
+                    part.update(true, true, now + AGREEMENT_TIME);
+                    part
+                });
+                let admissions = [
+                    second.receive(address(1), first.own(), &seeds, now),
+                    first.receive(address(2), second.own(), &seeds, now),
+                ];
+                if let Some(id) = want {
+                    assert_eq!(admissions, [Admission::Accepted; 2], "{case}");
+                    assert_eq!([first.own().id.0, second.own().id.0], [id; 2], "{case}");
+                } else {
+                    assert_eq!(admissions, [Admission::Rejected; 2], "{case}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn new_node_of_an_installation_joins_seed_nodes_of_an_earlier_version() {
+        let installation = Some(ClusterId(10));
+        let mut election = IdElection::new(None, installation, 1);
+        let seeds = [address(1)].into();
+        election.receive(address(1), claimed(77, true), &seeds, Instant::now());
+        let want = ClaimedId {
+            installation,
+            ..claimed(77, true)
+        };
+        assert_eq!(election.own(), want);
     }
 }

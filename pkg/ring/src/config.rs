@@ -64,8 +64,13 @@ pub struct MemberlistConfig {
 
     /// The id of the cluster, 16 hexadecimal digits in quotes. Gossip of nodes with another id is
     /// rejected. Set it to move a node to another cluster. Default: the id in `node.json`, or that of
-    /// the nodes in `join_members`; a new cluster chooses a random one.
+    /// the nodes in `join_members`; a new cluster derives one from `installation`, or chooses a random one.
     pub cluster_id: String,
+
+    /// A name that tells this installation from others with the same `cluster_label` and key, such as
+    /// its Kubernetes namespace. Parts with the same name reunite, even if they started apart. Gossip
+    /// of nodes with another name is rejected. Default: none.
+    pub installation: String,
 
     /// The name of the cluster. Gossip of nodes with another name is rejected. Default: empty.
     pub cluster_label: String,
@@ -164,6 +169,8 @@ pub struct GossipSettings {
     pub(crate) bootstrap: bool,
     /// The id of the cluster, if it is known.
     pub cluster_id: Option<ClusterId>,
+    /// The id that is derived from the name of the installation, if it has one.
+    pub(crate) installation: Option<ClusterId>,
     /// The name of the cluster.
     pub cluster_label: String,
     /// The first key encrypts. All can decrypt.
@@ -182,6 +189,7 @@ impl Default for MemberlistConfig {
             join_members: Vec::new(),
             bootstrap: false,
             cluster_id: String::new(),
+            installation: String::new(),
             cluster_label: String::new(),
             secret_keys: Vec::new(),
             gossip_interval: GOSSIP_INTERVAL,
@@ -270,6 +278,8 @@ impl MemberlistConfig {
             join,
             bootstrap: self.bootstrap,
             cluster_id,
+            installation: (!self.installation.is_empty())
+                .then(|| ClusterId::of_installation(&self.cluster_label, &self.installation)),
             cluster_label: self.cluster_label.clone(),
             keys,
             interval: self.gossip_interval,

@@ -68,7 +68,7 @@ impl Peers {
         now: Instant,
     ) -> Self {
         Self {
-            election: IdElection::new(settings.cluster_id, proposal),
+            election: IdElection::new(settings.cluster_id, settings.installation, proposal),
             bound,
             advertised,
             bootstraps: settings.bootstrap,

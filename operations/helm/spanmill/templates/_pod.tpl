@@ -101,6 +101,11 @@ spec:
             fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
         - name: SHUTDOWN_DELAY
           value: {{ ternary "5s" "0s" $isDistributor }}
+        {{- if not (hasKey (fromYaml $config).memberlist "installation") }}
+        # Sets memberlist.installation. Earlier versions would reject that key in the file.
+        - name: SPANMILL_INSTALLATION
+          valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        {{- end }}
         {{- with $pod.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

@@ -123,7 +123,7 @@ impl Cluster {
         });
     }
 
-    /// Stores the cluster id when it is final. Retries while the disk is full.
+    /// Stores the cluster id when it is final, and again if it changes. Retries while the disk is full.
     fn save_cluster_id(&self, storage: PathBuf, background: &ShutdownGroup) {
         let (ring, node, shutdown) = (
             self.ring.clone(),
@@ -132,14 +132,16 @@ impl Cluster {
         );
         background.tasks.spawn_thread("cluster-id", move || {
             let failures = LogThrottle::new(SAVE_LOG_INTERVAL);
+            let mut stored = node.cluster_id;
             while !shutdown.wait_blocking(UPDATE_INTERVAL) {
                 let Some(id) = ring.cluster_id() else { continue };
-                if node.cluster_id == Some(id) {
-                    return;
+                if stored == Some(id) {
+                    continue;
                 }
                 let Err(error) = node.save_cluster_id(&storage, id) else {
                     tracing::info!(%id, "stored the cluster id");
-                    return;
+                    stored = Some(id);
+                    continue;
                 };
                 if failures.admit().is_some() {
                     tracing::warn!(error = %error_chain(&error), "cannot store the cluster id, will retry");

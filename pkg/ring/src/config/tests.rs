@@ -114,3 +114,19 @@ fn cluster_seed_is_the_label_unless_there_is_a_secret() {
         open.cluster_seed_fingerprint("b")
     );
 }
+
+#[test]
+fn id_of_an_installation_depends_on_its_name_and_label_but_not_on_its_key() {
+    let id = |yaml: &str| {
+        read::<MemberlistConfig>(yaml)
+            .settings()
+            .unwrap()
+            .installation
+    };
+    let key = STANDARD.encode([7; 32]);
+    let want = Some(ClusterId(xxhash_rust::xxh3::xxh3_64(b"prod/tracing")));
+    let named = "cluster_label: prod\ninstallation: tracing\n";
+    assert_eq!(id(named), want);
+    assert_eq!(id(&format!("{named}secret_keys: [{key}]")), want);
+    assert_eq!(id("cluster_label: prod"), None);
+}

@@ -196,8 +196,8 @@ impl EncryptedSocket {
                 tracing::error!(
                     %from,
                     suppressed,
-                    "rejected a node with another cluster id; check memberlist.join_members on both \
-                     sides, or set memberlist.cluster_id if they are the same cluster"
+                    "rejected a node with another cluster id; check memberlist.join_members and \
+                     installation on both sides, or set memberlist.cluster_id if they are the same cluster"
                 );
                 return;
             }

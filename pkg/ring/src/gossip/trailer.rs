@@ -1,7 +1,7 @@
 //! The trailer of a gossip message: the sender's cluster id and time, and the datagrams that it accepts.
 //!
 //! ```text
-//! version u8 | final u8 | cluster id u64 | time i64 | flags u8, optional
+//! version u8 | final u8 | cluster id u64 | time i64 | flags u8, optional | installation u64, optional
 //! ```
 //!
 //! It follows chitchat's message, so older versions of spanmill ignore it. Later versions may append
@@ -29,7 +29,13 @@ impl Trailer {
         message.extend([VERSION, u8::from(self.cluster.is_final)]);
         message.extend(self.cluster.id.0.to_be_bytes());
         message.extend(self.time_ms.to_be_bytes());
-        message.extend((self.split == Split::ManyParts).then_some(MANY_PARTS));
+        let flags = (self.split == Split::ManyParts).then_some(MANY_PARTS);
+        if let Some(installation) = self.cluster.installation {
+            message.push(flags.unwrap_or(0));
+            message.extend(installation.0.to_be_bytes());
+        } else {
+            message.extend(flags);
+        }
     }
 
     /// Parses the bytes after a message; `None` if they are not a trailer of this version.
@@ -39,10 +45,12 @@ impl Trailer {
         };
         let (id, rest) = rest.split_first_chunk()?;
         let (time_ms, rest) = rest.split_first_chunk()?;
+        let installation = rest.get(1..).and_then(|bytes| bytes.first_chunk::<8>());
         Some(Self {
             cluster: ClaimedId {
                 id: ClusterId(u64::from_be_bytes(*id)),
                 is_final: *is_final == 1,
+                installation: installation.map(|id| ClusterId(u64::from_be_bytes(*id))),
             },
             time_ms: i64::from_be_bytes(*time_ms),
             split: match rest {
@@ -64,6 +72,7 @@ mod tests {
             cluster: ClaimedId {
                 id: ClusterId(0xabc),
                 is_final: true,
+                installation: None,
             },
             time_ms: 1_700_000_000_000,
             split: Split::FewParts,
@@ -83,5 +92,11 @@ mod tests {
         with_flags.append_to(&mut longer);
         assert_eq!(longer, [written, vec![1]].concat());
         assert_eq!(Trailer::read(&longer), Some(with_flags));
+        let mut with_installation = with_flags;
+        with_installation.cluster.installation = Some(ClusterId(7));
+        let mut longest = Vec::new();
+        with_installation.append_to(&mut longest);
+        assert_eq!(longest, [longer, vec![0, 0, 0, 0, 0, 0, 0, 7]].concat());
+        assert_eq!(Trailer::read(&longest), Some(with_installation));
     }
 }
