@@ -60,6 +60,8 @@ memberlist:
   join_members: ['${SPANMILL_JOIN:127.0.0.1:7946}']
   # A generator is ready when another node responds. Set this on a first node that has to be ready alone.
   # bootstrap: true
+  # More than half of the generators. Those with empty disks then wait for the others after a stop of all.
+  # min_generators: 2
   # Clusters with different labels never mix.
   cluster_label: spanmill
   # Nodes with the same name reunite, even if those with empty disks have started first.

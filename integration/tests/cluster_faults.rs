@@ -5,6 +5,7 @@
 mod crash_loop;
 mod differing_settings;
 mod fragments;
+mod full_stop;
 mod two_clusters;
 mod wrong_clock;
 mod wrong_key;

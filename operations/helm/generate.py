@@ -26,8 +26,10 @@ CONFIG_FILES = {"config.yaml": "spanmill.yaml", "overrides.yaml": "overrides.yam
 
 # What only Helm needs. kustomize sets the namespace, and restarts pods by the name of a ConfigMap.
 # The selectors of running pods cannot change, so they must not get the label of a release.
+# An overlay may choose any number of generators, so the manifests have no minimum.
 ONLY_FOR_HELM = re.compile(
-    r"^ +(namespace|app.kubernetes.io/(instance|managed-by)|helm.sh/chart|annotations:\n +checksum/config): .*\n",
+    r"^ +(namespace|app.kubernetes.io/(instance|managed-by)|helm.sh/chart|annotations:\n +checksum/config"
+    r"|- name: SPANMILL_MIN_GENERATORS_FILE\n +value): .*\n",
     re.MULTILINE,
 )
 

@@ -277,6 +277,16 @@ mod tests {
     }
 
     #[test]
+    fn minimum_of_generators_comes_from_a_file_if_that_exists() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("min-generators");
+        let line = format!("--memberlist.min-generators-file={}", file.display());
+        assert!(parse(&line).unwrap().options().settings.is_empty());
+        std::fs::write(file, "2\n").unwrap();
+        assert_eq!(parse(&line).unwrap().options().settings[0].value, "2");
+    }
+
+    #[test]
     fn invalid_flags_exit_with_code_2_and_a_hint() {
         let error = parse("-config.fil=x").unwrap_err();
         assert_eq!(error.exit_code(), 2);

@@ -3,6 +3,8 @@
 //! Earlier versions ignore an unknown variable, but reject an unknown key. So a pod of such a version
 //! that restarts during an upgrade can still read the configuration file of the new chart.
 
+use std::{fs, io};
+
 use app::FlagSetting;
 use clap::Args;
 
@@ -20,6 +22,17 @@ pub(crate) struct ClusterFlags {
         help_heading = HEADING
     )]
     installation: Option<String>,
+
+    /// File with the value of `memberlist.min_generators`. It is ignored if it does not exist.
+    #[arg(
+        long = "memberlist.min-generators-file",
+        env = "SPANMILL_MIN_GENERATORS_FILE",
+        hide_env_values = true,
+        value_name = "FILE",
+        value_parser = content,
+        help_heading = HEADING
+    )]
+    min_generators: Option<String>,
 }
 
 impl ClusterFlags {
@@ -32,6 +45,20 @@ impl ClusterFlags {
             // Without quotes, YAML would read a name such as 123 as a number.
             value: format!("'{}'", name.replace('\'', "''")),
         });
-        installation.collect()
+        let min_generators = self.min_generators.iter().filter(|text| !text.is_empty());
+        let min_generators = min_generators.map(|number| FlagSetting {
+            flag: "--memberlist.min-generators-file".to_owned(),
+            path: &["memberlist", "min_generators"],
+            value: number.clone(),
+        });
+        installation.chain(min_generators).collect()
+    }
+}
+
+/// Reads a file. A missing one is empty, because a rollback of the chart removes it from running pods.
+fn content(path: &str) -> io::Result<String> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        read => Ok(read?.trim().to_owned()),
     }
 }

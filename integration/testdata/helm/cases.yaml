@@ -63,6 +63,14 @@ own name of the installation:
   has:
     distributor/spec/containers/0/env/4: null
     config/memberlist/installation: eu-tracing
+a new cluster waits for most generators:
+  values: {generator: {replicas: 4}}
+  has:
+    ConfigMap/data/min-generators: "3"
+    generator/spec/containers/0/env/5: {name: SPANMILL_MIN_GENERATORS_FILE, value: /etc/spanmill/config/min-generators}
+own minimum of generators:
+  values: {config: {memberlist: {min_generators: 1}}}
+  has: {ConfigMap/data/min-generators: null}
 values-of-a-role:
   values:
     nodeSelector: {pool: all, disk: ssd}

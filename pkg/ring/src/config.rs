@@ -62,6 +62,11 @@ pub struct MemberlistConfig {
     /// needed for a first node that has to be ready before the next one starts. Default: false.
     pub bootstrap: bool,
 
+    /// The number of generators that must run before they form a new cluster. Set it to more than half of
+    /// them, so that one with an empty disk cannot start a second cluster after a stop of all. It does not
+    /// delay a generator that has stored the voters of its cluster, or finds an active one. Default: 1.
+    pub min_generators: u16,
+
     /// The id of the cluster, 16 hexadecimal digits in quotes. Gossip of nodes with another id is
     /// rejected. Set it to move a node to another cluster. Default: the id in `node.json`, or that of
     /// the nodes in `join_members`; a new cluster derives one from `installation`, or chooses a random one.
@@ -167,6 +172,8 @@ pub struct GossipSettings {
     pub(crate) join: Vec<SeedNode>,
     /// Whether the node needs no response from a seed node.
     pub(crate) bootstrap: bool,
+    /// The number of generators for which the node waits, unless one of them has joined a cluster.
+    pub min_generators: usize,
     /// The id of the cluster, if it is known.
     pub cluster_id: Option<ClusterId>,
     /// The id that is derived from the name of the installation, if it has one.
@@ -188,6 +195,7 @@ impl Default for MemberlistConfig {
             advertise_port: 0,
             join_members: Vec::new(),
             bootstrap: false,
+            min_generators: 1,
             cluster_id: String::new(),
             installation: String::new(),
             cluster_label: String::new(),
@@ -277,6 +285,7 @@ impl MemberlistConfig {
             advertise_port: self.advertise_port,
             join,
             bootstrap: self.bootstrap,
+            min_generators: self.min_generators.into(),
             cluster_id,
             installation: (!self.installation.is_empty())
                 .then(|| ClusterId::of_installation(&self.cluster_label, &self.installation)),

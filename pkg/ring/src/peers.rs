@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use placement::MemberState;
+
 use crate::cluster_id::{Admission, ClaimedId, IdElection};
 use crate::config::GossipSettings;
 use crate::gossip::frame::FrameError;
@@ -35,6 +37,9 @@ pub enum Isolation {
     /// The node needs no seed node, but was in a cluster before.
     #[error("waiting for the other nodes of the cluster")]
     Waiting,
+    /// The node would form a new cluster with fewer than this number of generators.
+    #[error("a new cluster waits until {0} generators run, because of memberlist.min_generators")]
+    TooFewGenerators(usize),
 }
 
 /// The state that this node keeps about the senders of gossip.
@@ -44,6 +49,8 @@ pub(crate) struct Peers {
     bound: SocketAddr,
     advertised: SocketAddr,
     bootstraps: bool,
+    /// The number of generators for which this node waits; `None` if it does not wait any more.
+    awaited_generators: Option<usize>,
     /// The seed nodes, without this one.
     seeds: BTreeSet<SocketAddr>,
     has_unresolved_seeds: bool,
@@ -72,6 +79,7 @@ impl Peers {
             bound,
             advertised,
             bootstraps: settings.bootstrap,
+            awaited_generators: (settings.min_generators > 1).then_some(settings.min_generators),
             seeds: BTreeSet::new(),
             has_unresolved_seeds: !settings.join.is_empty(),
             clocks: BTreeMap::new(),
@@ -145,6 +153,11 @@ impl Peers {
             self.election.update(false, false, now);
         }
         self.peak_other_members = self.peak_other_members.max(others);
+        let generators = || alive().filter(|status| status.member.role.generates());
+        let has_joined =
+            |status: &MemberStatus| !status.is_self && status.member.state != MemberState::Joining;
+        self.awaited_generators
+            .take_if(|awaited| generators().count() >= *awaited || generators().any(has_joined));
         if self.isolation(now).is_some() {
             self.probation_ends = Some(now + PROBATION);
         }
@@ -154,7 +167,7 @@ impl Peers {
             // Only generators store the id. Other nodes must not choose a new one while all
             // generators restart.
             let agree = (others > 0 || self.isolation(now).is_none())
-                && alive().any(|status| status.member.role.generates())
+                && generators().next().is_some()
                 && alive().all(|status| status.cluster_id == Some(own.id));
             let is_member =
                 |seed: &SocketAddr| alive().any(|status| status.gossip_address == *seed);
@@ -168,6 +181,11 @@ impl Peers {
 
     /// Returns why this node has not joined its cluster; `None` if it has, or after the probation.
     pub(crate) fn isolation(&self, now: Instant) -> Option<Isolation> {
+        self.lack_of_contact(now)
+            .or(self.awaited_generators.map(Isolation::TooFewGenerators))
+    }
+
+    fn lack_of_contact(&self, now: Instant) -> Option<Isolation> {
         self.probation_ends?;
         if self.peak_other_members > 0 {
             // Nodes with the same wrong key find each other, as when distributors and generators
@@ -236,6 +254,54 @@ mod tests {
         peers
     }
 
+    /// Returns an active generator that agrees with `peers` on the cluster id. Number 1 is the node itself.
+    fn generator(number: u16, peers: &Peers) -> MemberStatus {
+        MemberStatus {
+            member: crate::test_members::generator(number.into()),
+            gossip_address: address(number),
+            heartbeat_age: Duration::ZERO,
+            load: 0.0,
+            has_our_cluster_seed: true,
+            protocols: None,
+            cluster_id: Some(peers.cluster_id().id),
+            settings_digest: None,
+            change_notice: "".into(),
+            report: "".into(),
+            is_self: number == 1,
+        }
+    }
+
+    #[test]
+    fn new_cluster_waits_for_enough_generators_but_a_running_one_is_joined() {
+        use MemberState::{Active, Joining};
+        let waits = Some(Isolation::TooFewGenerators(3));
+        for (case, others, want) in [
+            ("alone", &[][..], waits),
+            ("two of three", &[(Joining, true)], waits),
+            ("three", &[(Joining, true), (Joining, true)], None),
+            ("one is dead", &[(Joining, true), (Active, false)], waits),
+            ("a running cluster", &[(Active, true)], None),
+        ] {
+            let config = MemberlistConfig {
+                min_generators: 3,
+                ..MemberlistConfig::default()
+            };
+            let (settings, now) = (config.settings().unwrap(), Instant::now());
+            let mut peers = Peers::new(&settings, address(1), address(1), 0, now);
+            let mut members = vec![generator(1, &peers)];
+            for (number, (state, is_alive)) in (2..).zip(others) {
+                let mut other = generator(number, &peers);
+                (other.member.state, other.member.is_alive) = (*state, *is_alive);
+                members.push(other);
+            }
+            peers.update(&members, now);
+            assert_eq!(peers.isolation(now), want, "{case}");
+            let later = now + 2 * PROBATION;
+            peers.update(&members[..1], later);
+            assert_eq!(peers.isolation(later), want, "{case}, alone again");
+        }
+    }
+
     #[test]
     fn node_is_isolated_until_its_cluster_accepts_it() {
         let wrong_key = Some(Isolation::Rejected(FrameError::UnknownKey));
@@ -284,19 +350,7 @@ mod tests {
         for (seeds, want) in [(&[1][..], true), (&[1, 2], false)] {
             let start = Instant::now();
             let mut peers = peers(seeds, false, start);
-            let members = [MemberStatus {
-                member: crate::test_members::generator(1),
-                gossip_address: address(1),
-                heartbeat_age: Duration::ZERO,
-                load: 0.0,
-                has_our_cluster_seed: true,
-                protocols: None,
-                cluster_id: Some(peers.cluster_id().id),
-                settings_digest: None,
-                change_notice: "".into(),
-                report: "".into(),
-                is_self: true,
-            }];
+            let members = [generator(1, &peers)];
             for (seconds, is_final) in [(0, false), (599, false), (600, want)] {
                 peers.update(&members, start + Duration::from_secs(seconds));
                 assert_eq!(peers.cluster_id().is_final, is_final, "{seeds:?} {seconds}");

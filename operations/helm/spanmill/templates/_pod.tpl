@@ -106,6 +106,11 @@ spec:
         - name: SPANMILL_INSTALLATION
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
         {{- end }}
+        {{- if not $isDistributor }}
+        {{- /* With the number itself here, a downscale would also restart the generators that stay. */}}
+        - name: SPANMILL_MIN_GENERATORS_FILE
+          value: /etc/spanmill/config/min-generators
+        {{- end }}
         {{- with $pod.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

@@ -20,6 +20,9 @@ use crate::config::{AppConfig, Target, host_name};
 use crate::error::StartError;
 use crate::version;
 
+/// The file in which a generator stores the voters of its cluster (docs/internals/formats.md).
+const ROSTER_FILE: &str = "roster.json";
+
 /// The warning for a configuration that works in Go programs, where `0.0.0.0` includes IPv6.
 const ONLY_IPV4_WARNING: &str =
     "other nodes cannot reach this one: it advertises an IPv6 address, but listens only on IPv4";
@@ -51,6 +54,10 @@ pub(crate) async fn join(
         false => Node::without_file(named.unwrap_or(&host), now_ms),
     };
     settings.cluster_id = settings.cluster_id.or(node.cluster_id);
+    // Stored voters take precedence: they decide how many generators are enough.
+    if !config.target.generates() || config.storage.path.join(ROSTER_FILE).exists() {
+        settings.min_generators = 1;
+    }
     let internal = internal
         .expected()
         .unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());

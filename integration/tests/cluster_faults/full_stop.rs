@@ -1,0 +1,29 @@
+//! Generators that start while most others are down wait for them.
+
+use spanmill_integration::{ClusterConfig, Network};
+
+use super::{is_not_ready, logs, node, start, stop};
+
+#[test]
+fn generator_with_an_empty_disk_starts_no_cluster_alone() -> anyhow::Result<()> {
+    Network::run(async |mut network| {
+        let [d1, g1, g2] = network.add_hosts(["d1", "g1", "g2"])?;
+        let config =
+            ClusterConfig::seeded_by(&[&d1, &g1, &g2]).with("memberlist: {min_generators: 2}")?;
+        let (mut d1, mut g1) = (node(d1, &config)?, node(g1, &config)?);
+        let mut g2 = node(g2, &config)?;
+        d1.begin()?;
+        g1.begin()?;
+        is_not_ready(&g1, "waits until 2 generators run").await?;
+        start([&mut g2]).await?;
+        g1.ready().await?;
+        d1.ready().await?;
+        logs(&g1, "the voters of the cluster have changed").await?;
+
+        // The stored voters take precedence over the minimum.
+        g2.stop().await?;
+        g1.stop().await?;
+        start([&mut g1]).await?;
+        stop([d1, g1]).await
+    })
+}
