@@ -19,6 +19,9 @@ const CONTACT_TIMEOUT: Duration = Duration::from_secs(12);
 /// The probation after a start. A node that was not isolated for this long never counts as isolated
 /// again, so that faults of other nodes cannot take it out of service.
 const PROBATION: Duration = Duration::from_secs(30);
+/// How long a node of an installation waits for silent seed nodes. If they have another key, their
+/// gossip shows that by then: DNS may cache the addresses for 30 s, and they resolve them every 10 s.
+const SEED_PATIENCE: Duration = Duration::from_secs(60);
 /// The maximum number of tracked senders.
 const MAX_SENDERS: usize = 1024;
 
@@ -34,6 +37,12 @@ pub enum Isolation {
          whether they log rejected gossip, or set memberlist.bootstrap on the first node of a cluster"
     )]
     NoResponse,
+    /// Some nodes respond, but more seed nodes are silent.
+    #[error(
+        "most nodes of memberlist.join_members do not respond; check that they run, and whether they \
+         log rejected gossip"
+    )]
+    FewResponses,
     /// The node needs no seed node, but was in a cluster before.
     #[error("waiting for the other nodes of the cluster")]
     Waiting,
@@ -61,6 +70,10 @@ pub(crate) struct Peers {
     peak_other_members: usize,
     /// Until when a node with a known cluster id waits to be contacted by the other members.
     waits_until: Instant,
+    /// Until when a node of an installation waits for most of its seed nodes.
+    awaits_seeds_until: Instant,
+    /// Whether this node reaches a majority of the generators.
+    has_quorum: bool,
     /// `None` after the probation.
     probation_ends: Option<Instant>,
 }
@@ -86,6 +99,8 @@ impl Peers {
             rejected: BTreeMap::new(),
             peak_other_members: 0,
             waits_until: settings.cluster_id.map_or(now, |_| now + CONTACT_TIMEOUT),
+            awaits_seeds_until: settings.installation.map_or(now, |_| now + SEED_PATIENCE),
+            has_quorum: false,
             probation_ends: Some(now + PROBATION),
         }
     }
@@ -101,6 +116,10 @@ impl Peers {
             .filter(|seed| !self.is_own(**seed));
         self.seeds = others.copied().collect();
         self.has_unresolved_seeds = !resolved.failures.is_empty();
+    }
+
+    pub(crate) fn set_quorum(&mut self, has_quorum: bool) {
+        self.has_quorum = has_quorum;
     }
 
     fn is_own(&self, address: SocketAddr) -> bool {
@@ -188,15 +207,7 @@ impl Peers {
     fn lack_of_contact(&self, now: Instant) -> Option<Isolation> {
         self.probation_ends?;
         if self.peak_other_members > 0 {
-            // Nodes with the same wrong key find each other, as when distributors and generators
-            // are updated at the same time. They are isolated if they are outnumbered by the
-            // seed nodes whose gossip they reject.
-            let mut rejected_seeds = self
-                .rejections()
-                .filter(|(from, reason)| self.seeds.contains(from) && has_other_settings(*reason));
-            return rejected_seeds
-                .nth(self.peak_other_members)
-                .map(|(_, reason)| Isolation::Rejected(reason));
+            return self.outnumbered(now);
         }
         if let Some((_, reason)) = self.rejections().next() {
             return Some(Isolation::Rejected(reason));
@@ -205,6 +216,28 @@ impl Peers {
             return Some(Isolation::NoResponse);
         }
         (now < self.waits_until).then_some(Isolation::Waiting)
+    }
+
+    /// Returns why the members that this node has found may not be its cluster. Nodes with the same wrong
+    /// key find each other, as when distributors and generators are updated at the same time. They are
+    /// isolated if they are outnumbered by the seed nodes whose gossip they reject, or may still reject.
+    fn outnumbered(&self, now: Instant) -> Option<Isolation> {
+        // With most generators, this is the part that writes samples.
+        if self.has_quorum && self.election.own().installation.is_some() {
+            return None;
+        }
+        let mut rejected_seeds = self
+            .rejections()
+            .filter(|(from, reason)| self.seeds.contains(from) && has_other_settings(*reason));
+        if let Some((_, reason)) = rejected_seeds.nth(self.peak_other_members) {
+            return Some(Isolation::Rejected(reason));
+        }
+        let seeds = self.seeds.iter();
+        let silent = seeds.filter(|seed| !self.clocks.contains_key(*seed));
+        let lacks_responses = silent.count() > self.peak_other_members
+            || self.seeds.is_empty() && self.has_unresolved_seeds;
+        (lacks_responses && !self.bootstraps && now < self.awaits_seeds_until)
+            .then_some(Isolation::FewResponses)
     }
 
     pub(crate) fn rejections(&self) -> impl Iterator<Item = (SocketAddr, FrameError)> {
@@ -299,6 +332,57 @@ mod tests {
             let later = now + 2 * PROBATION;
             peers.update(&members[..1], later);
             assert_eq!(peers.isolation(later), want, "{case}, alone again");
+        }
+    }
+
+    #[test]
+    fn two_nodes_with_a_new_key_are_isolated_before_the_others_contact_them() {
+        let few = Some(Isolation::FewResponses);
+        let wrong_key = Some(Isolation::Rejected(FrameError::UnknownKey));
+        for (case, installation, responding, rejected, has_quorum, seconds, want) in [
+            ("most seeds are silent", "a", 2..3, 0..0, false, 0, few),
+            ("most seeds respond", "a", 2..5, 0..0, false, 0, None),
+            ("the others stay silent", "a", 2..3, 0..0, false, 60, None),
+            (
+                "they have the old key",
+                "a",
+                2..3,
+                3..6,
+                false,
+                60,
+                wrong_key,
+            ),
+            (
+                "most generators have the new key",
+                "a",
+                2..3,
+                3..6,
+                true,
+                0,
+                None,
+            ),
+            ("no installation", "", 2..3, 0..0, false, 0, None),
+        ] {
+            let config = MemberlistConfig {
+                installation: installation.to_owned(),
+                ..MemberlistConfig::default()
+            };
+            let (settings, start) = (config.settings().unwrap(), Instant::now());
+            let mut peers = Peers::new(&settings, address(1), address(1), 0, start);
+            peers.set_seeds(&ResolvedSeeds {
+                addresses: (1..6).map(address).collect(),
+                failures: Vec::new(),
+            });
+            let now = start + Duration::from_secs(seconds);
+            for port in responding {
+                peers.receive(address(port), None, 0, now);
+                peers.peak_other_members += 1;
+            }
+            for port in rejected {
+                peers.reject(address(port), FrameError::UnknownKey, now);
+            }
+            peers.set_quorum(has_quorum);
+            assert_eq!(peers.isolation(now), want, "{case}");
         }
     }
 

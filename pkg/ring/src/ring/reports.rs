@@ -28,6 +28,8 @@ impl Ring {
     pub fn set_report(&self, report: &NodeReport) {
         // Serializing a struct of numbers and texts cannot fail.
         self.0.reports.lock().own = serde_json::to_string(report).ok().map(Arc::from);
+        let has_quorum = report.has_quorum == Some(true);
+        self.0.peers.lock().set_quorum(has_quorum);
     }
 
     /// Returns the ids and reports of all live nodes, this one included.
