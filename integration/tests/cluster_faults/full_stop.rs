@@ -27,3 +27,24 @@ fn generator_with_an_empty_disk_starts_no_cluster_alone() -> anyhow::Result<()> 
         stop([d1, g1]).await
     })
 }
+
+#[test]
+fn generator_is_not_ready_without_a_majority_but_distributors_are() -> anyhow::Result<()> {
+    Network::run(async |mut network| {
+        let [d1, g1, g2, g3] = network.add_hosts(["d1", "g1", "g2", "g3"])?;
+        let config = ClusterConfig::seeded_by(&[&d1, &g1])
+            .with("memberlist: {installation: shop, min_generators: 3}")?;
+        let (mut d1, mut g1) = (node(d1, &config)?, node(g1, &config)?);
+        let (mut g2, mut g3) = (node(g2, &config)?, node(g3, &config)?);
+        start([&mut d1, &mut g1, &mut g2, &mut g3]).await?;
+        logs(&g1, "g1, g2, g3").await?;
+        tokio::try_join!(d1.kill(), g1.kill(), g2.kill(), g3.kill())?;
+
+        g1.begin()?;
+        start([&mut d1]).await?;
+        is_not_ready(&g1, "has not reached a majority").await?;
+        start([&mut g2, &mut g3]).await?;
+        g1.ready().await?;
+        stop([d1, g1, g2, g3]).await
+    })
+}

@@ -21,7 +21,7 @@ use distributor::{DistributorMetrics, GeneratorClients, Limits};
 use generator::{Homes, Voter};
 use model::ClusterSeed;
 use node_client::NodeClient;
-use placement::MemberState;
+use placement::{MemberState, Role};
 use ring::{Node, Ring};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
@@ -95,7 +95,8 @@ impl Cluster {
     /// Starts to accept spans. A generator does so at once, taking its tokens in steps. A
     /// distributor first waits until it knows the generators, because otherwise it would send
     /// traces to the wrong ones or find none. A querier waits too, because its results would lack their
-    /// spans. Later changes of the ring do not matter here.
+    /// spans. A generator of an installation returns only when it reaches a majority, unless it is also a
+    /// distributor. Later changes of the ring do not matter here.
     ///
     /// Cancel-safe.
     pub async fn accept_spans(&self, readiness: &Readiness) {
@@ -103,6 +104,10 @@ impl Cluster {
         let role = self.ring.identity().role;
         if role.generates() {
             self.ring.set_state(MemberState::Active);
+        }
+        // This follows the change of state, because a joining generator forms no first roster.
+        if role == Role::Generator && self.ring.has_installation() {
+            self.until_quorum(readiness).await;
         }
         if role.distributes() || !role.generates() {
             let quiet = self.gossip_interval * SETTLED_ROUNDS;

@@ -36,6 +36,11 @@ impl Ring {
         own.is_final.then_some(own.id)
     }
 
+    /// Returns whether `memberlist.installation` is set.
+    pub fn has_installation(&self) -> bool {
+        self.0.peers.lock().cluster_id().installation.is_some()
+    }
+
     /// Returns why this node has not joined its cluster; `None` if it has, or needs no other node.
     pub fn isolation(&self) -> Option<Isolation> {
         self.0.peers.lock().isolation(time::now())
