@@ -333,6 +333,33 @@ async fn only_a_change_of_the_configuration_restarts_pods() -> anyhow::Result<()
 }
 
 #[tokio::test]
+async fn upgrade_first_checks_the_new_settings_in_a_job() -> anyhow::Result<()> {
+    let values = "overrides: {'*': {metrics_generator: {max_active_series: 7777}}}";
+    let installed = Release::render(values, &[]).await?;
+    ensure!(installed.get("Job", "-check").is_null());
+
+    let release = Release::render(values, &["--is-upgrade"]).await?;
+    let files = release.get("ConfigMap", "-check");
+    let job = release.get("Job", "-check");
+    for hook in [files, job] {
+        ensure!(hook["metadata"]["annotations"]["helm.sh/hook"] == "pre-install,pre-upgrade");
+    }
+    for (name, want) in [
+        ("spanmill.yaml", release.config()),
+        ("overrides.yaml", release.overrides()),
+    ] {
+        ensure!(files["data"][name] == want, "{name}");
+    }
+    let pod = &job["spec"]["template"];
+    ensure!(pod["metadata"]["labels"]["app.kubernetes.io/name"] == "spanmill-check");
+    ensure!(pod["spec"]["containers"][0]["args"][3] == "--config.verify");
+    for index in [1, 2] {
+        ensure!(pod["spec"]["volumes"][index]["configMap"]["name"] == "traces-spanmill-check");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn values_reach_spanmill_unchanged() -> anyhow::Result<()> {
     let values = r#"
 remoteWrite: [{url: "http://prometheus/api/v1/write", basic_auth: {username: me, password: "${PASSWORD}"}}]

@@ -176,6 +176,7 @@ def values() -> Schema:
         requireEvenZones=SWITCH,
         networkPolicy=block("monitoringNamespace", enabled=SWITCH, monitoringNamespace=NAME, ingressNamespace=TEXT),
         existingClusterSecret=TEXT,
+        configCheck=enum("upgrade", "always", "never"),
         terminationGracePeriodSeconds=at_least(1),
         listenAddress=enum("", "::", "0.0.0.0"),
         serviceAccount=resource(create=SWITCH, name=TEXT, automountServiceAccountToken=SWITCH),

@@ -71,6 +71,9 @@ a new cluster waits for most generators:
 own minimum of generators:
   values: {config: {memberlist: {min_generators: 1}}}
   has: {ConfigMap/data/min-generators: null}
+check at an installation without the keys:
+  values: {configCheck: always}
+  error: needs existingClusterSecret
 values-of-a-role:
   values:
     nodeSelector: {pool: all, disk: ssd}

@@ -112,6 +112,10 @@ networkPolicy:
 # one and keeps its keys. Name your own if you use `helm template` or Argo CD, which would make new keys each time.
 existingClusterSecret: ""
 
+# When a Job checks config, overrides and plans before anything changes: upgrade, always or never. Argo CD renders
+# every sync as an installation, so it needs always.
+configCheck: upgrade
+
 # Must be above shutdown_delay + shutdown_deadline, which are 35 s.
 terminationGracePeriodSeconds: 45
 
