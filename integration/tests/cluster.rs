@@ -24,6 +24,7 @@ mod removal;
 mod scenario;
 mod untrusted_senders;
 mod upgrade;
+mod voters;
 
 use std::time::{Duration, Instant};
 

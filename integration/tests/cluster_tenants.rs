@@ -38,9 +38,18 @@ async fn start_with(
     sink: &RemoteWriteSink,
     more: &str,
 ) -> anyhow::Result<[Node; 4]> {
-    // Distributors are only ready when they know a generator, so all nodes start at the same time.
-    let hosts = network.add_hosts(["g1", "g2", "g3", "d1"])?;
-    let config = ClusterConfig::seeded_by(&[&hosts[0], &hosts[3]])
+    start_nodes(network, sink, more, ["g1", "g2", "g3", "d1"]).await
+}
+
+/// Starts generators and then `d1`, which must be the last name. Returns that distributor first.
+async fn start_nodes<const N: usize>(
+    network: &mut Network,
+    sink: &RemoteWriteSink,
+    more: &str,
+    names: [&str; N],
+) -> anyhow::Result<[Node; N]> {
+    let hosts = network.add_hosts(names)?;
+    let config = ClusterConfig::seeded_by(&[&hosts[0], &hosts[N - 1]])
         .with(&format!(
             "metrics_generator: {{storage: {{remote_write: [{{url: '{}'}}]}}}}",
             sink.url()
@@ -58,7 +67,7 @@ async fn start_with(
         nodes.push(Node::start(host, target, &config).await?);
     }
     nodes.rotate_right(1);
-    nodes[0].wait_for_generators(3).await?;
+    nodes[0].wait_for_generators(N - 1).await?;
     Ok(nodes.try_into().unwrap())
 }
 

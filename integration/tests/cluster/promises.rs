@@ -1,5 +1,5 @@
 //! The promises of `docs/operators/cluster.md` during faults: Prometheus never counts spans that were not sent, only a crash
-//! loses spans, and samples continue while a majority of the generators works.
+//! loses spans, and samples continue while most voters work.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ use super::scenario::{
     INTERVAL, INTERVAL_SPANS, Id, Layout, PROMISED_GAP, Scenario, Traffic, Verdict,
 };
 
-const HOME_TENANTS: &str = "spanmill_generator_home_tenants";
+pub(super) const HOME_TENANTS: &str = "spanmill_generator_home_tenants";
 const COPY_BYTES: &str = "spanmill_generator_home_copy_bytes";
-const LACKS_QUORUM: &str = "spanmill_generator_home_lacks_quorum";
+pub(super) const LACKS_QUORUM: &str = "spanmill_generator_home_lacks_quorum";
 const RECEIVED: &str = "spanmill_generator_spans_received_total";
 
-const TENANT: Id = "acme";
+pub(super) const TENANT: Id = "acme";
 const WRONG_TOKEN: &str = "node_authentication: {token: token-of-another-cluster}";
 const GRPC_PORT: u16 = 9095;
 
@@ -33,17 +33,17 @@ const TWO: Layout = Layout {
     settings: HOME_G1,
     ..Layout::of(&[&["g1", "g2", "d1", "d2"]])
 };
-const THREE: Layout = Layout::of(&[&["g1", "g2", "g3", "d1", "d2"]]);
-const FIVE: Layout = Layout::of(&[&["g1", "g2", "g3", "g4", "g5", "d1"]]);
+pub(super) const THREE: Layout = Layout::of(&[&["g1", "g2", "g3", "d1", "d2"]]);
+pub(super) const FIVE: Layout = Layout::of(&[&["g1", "g2", "g3", "g4", "g5", "d1"]]);
 /// The distributor in the third zone decides between the halves.
 const ZONES: Layout = Layout::of(&[&["g1", "g2", "d1"], &["g3", "g4", "d2"], &["d3"]]);
 
 /// The generators of the first tenant before the fault, by their own metrics.
 #[derive(Clone, Copy, Debug)]
-struct Roles {
-    home: Id,
+pub(super) struct Roles {
+    pub(super) home: Id,
     /// The generator with the copy.
-    holder: Id,
+    pub(super) holder: Id,
 }
 
 #[test]
@@ -306,7 +306,7 @@ fn generator_without_a_copy_starts_at_zero_when_the_dead_are_forgotten() -> anyh
 
 /// Runs `test` in a cluster with one tenant. It starts between two collections, so that the home has counts that are
 /// nowhere else.
-fn run(
+pub(super) fn run(
     layout: Layout<'_>,
     test: impl AsyncFnOnce(&mut Scenario, Roles) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
@@ -330,7 +330,7 @@ fn run(
 }
 
 /// Kills nodes, and checks that counters continue with a loss of one interval at most.
-async fn survives_crash(cluster: &mut Scenario, ids: &[Id]) -> anyhow::Result<()> {
+pub(super) async fn survives_crash(cluster: &mut Scenario, ids: &[Id]) -> anyhow::Result<()> {
     cluster.wait_for_backlog(INTERVAL_SPANS).await?;
     cluster.crash(ids).await?;
     cluster.counts_after(INTERVAL).await?;
@@ -340,7 +340,7 @@ async fn survives_crash(cluster: &mut Scenario, ids: &[Id]) -> anyhow::Result<()
 }
 
 /// Checks that the cluster becomes healthy, and that Prometheus gets every acknowledged span.
-async fn recovers_all_spans(cluster: &mut Scenario) -> anyhow::Result<()> {
+pub(super) async fn recovers_all_spans(cluster: &mut Scenario) -> anyhow::Result<()> {
     cluster.wait_until_healthy().await?;
     cluster.counts_after(Duration::ZERO).await?;
     let verdict = judge_continuous(cluster).await?;
@@ -349,7 +349,7 @@ async fn recovers_all_spans(cluster: &mut Scenario) -> anyhow::Result<()> {
 }
 
 /// Judges the cluster, and also checks that no counter was reset or stood still for long.
-async fn judge_continuous(cluster: &mut Scenario) -> anyhow::Result<Verdict> {
+pub(super) async fn judge_continuous(cluster: &mut Scenario) -> anyhow::Result<Verdict> {
     let verdict = cluster.judge().await?;
     ensure!(verdict.resets == 0, "counters were reset: {verdict:?}");
     ensure!(

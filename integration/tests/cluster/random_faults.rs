@@ -1,5 +1,5 @@
 //! Chaos test: rounds of two random faults at a time, under load, judged by a real Prometheus. Only a crash may lose
-//! spans without a report, and samples continue while a majority of the generators works.
+//! spans without a report, and samples continue while most voters work.
 //!
 //! `make test` runs two fixed rounds. `make soak-faults` runs rounds for `SPANMILL_SOAK_DURATION`.
 
@@ -19,7 +19,7 @@ use spanmill_integration::{Network, Node, RemoteWriteSink, eventually};
 use tempfile::NamedTempFile;
 use tokio::time::sleep;
 
-use super::scenario::{Id, Layout, Scenario, Traffic};
+use super::scenario::{Id, Layout, RETURN_TIME, Scenario, Traffic};
 
 const SETTINGS: &str = "
 memberlist: {secret_keys: [AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=]}
@@ -202,11 +202,20 @@ impl Soak {
             self.cause(fault).await?;
             sleep(Duration::from_secs(seconds)).await;
         }
-        let working = GENERATORS
-            .iter()
-            .filter(|id| !faults.iter().any(|fault| fault.impairs(id)));
+        let is_impaired = |id: Id| faults.iter().any(|fault| fault.impairs(id));
+        let working = GENERATORS.iter().filter(|id| !is_impaired(id));
         if 2 * working.count() > GENERATORS.len() {
-            let progress = self.cluster.counts_after(Duration::ZERO).await;
+            let zones = ZONES
+                .iter()
+                .filter(|zone| zone.iter().copied().any(is_impaired));
+            // A tenant waits if the faults have hit both its home and its copy, which is in another zone.
+            let may_wait = zones.count() > 1 || faults.contains(&Fault::PacketLoss);
+            let start = Instant::now();
+            let mut progress = self.cluster.counts_after(Duration::ZERO).await;
+            if progress.is_err() && may_wait {
+                let rest = RETURN_TIME.saturating_sub(start.elapsed());
+                progress = self.cluster.counts_after(rest).await;
+            }
             progress.context("during the faults")?;
         }
         for fault in faults {

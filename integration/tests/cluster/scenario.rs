@@ -1,6 +1,7 @@
 //! A cluster under light load with faults, judged by the samples in a real Prometheus.
 
 mod load;
+mod membership;
 mod stored_calls;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,8 @@ use self::stored_calls::{StoredCalls, after, longest_gap};
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);
 /// The longest time without samples that `docs/operators/cluster.md` promises.
 pub(super) const PROMISED_GAP: Duration = INTERVAL.saturating_add(Duration::from_secs(5));
+/// How long a tenant waits for a generator without which its counters would start at 0.
+pub(super) const RETURN_TIME: Duration = Duration::from_secs(70);
 /// The most spans that a tenant sends in one interval.
 pub(super) const INTERVAL_SPANS: u64 =
     (INTERVAL.as_millis() / PACE.as_millis()) as u64 * REQUEST_SPANS;
@@ -57,7 +60,8 @@ pub(super) struct Scenario {
     pub(super) prometheus: Prometheus,
     pub(super) nodes: BTreeMap<Id, Node>,
     configs: BTreeMap<Id, ClusterConfig>,
-    crashed: BTreeSet<Id>,
+    /// The nodes that have crashed or stopped.
+    down: BTreeSet<Id>,
     tenants: BTreeMap<Id, Tenant>,
     /// The sums of `LOST` and `DUPLICATED` in processes that have ended, less what earlier verdicts used.
     report_offsets: BTreeMap<&'static str, i64>,
@@ -155,7 +159,7 @@ impl Scenario {
             prometheus,
             nodes,
             configs,
-            crashed: BTreeSet::new(),
+            down: BTreeSet::new(),
             tenants: BTreeMap::new(),
             report_offsets: [(LOST, 0), (DUPLICATED, 0)].into(),
             judged_until: 0.0,
@@ -181,7 +185,7 @@ impl Scenario {
     /// Returns the other running nodes.
     pub(super) fn nodes_except(&self, ids: &[Id]) -> Vec<Id> {
         let all = self.nodes.keys().copied();
-        all.filter(|id| !ids.contains(id) && !self.crashed.contains(id))
+        all.filter(|id| !ids.contains(id) && !self.down.contains(id))
             .collect()
     }
 
@@ -342,7 +346,7 @@ impl Scenario {
             node.kill()
         }))
         .await?;
-        self.crashed.extend(ids);
+        self.down.extend(ids);
         for (id, tenant) in &mut self.tenants {
             // Prometheus may be down as a second fault.
             let calls = StoredCalls::query(&self.prometheus, id).await;
@@ -351,18 +355,6 @@ impl Scenario {
             tenant.at_risk = (tenant.acknowledged() + REQUEST_SPANS).saturating_sub(counted);
         }
         Ok(())
-    }
-
-    /// Starts a node again with additional YAML, after a planned stop unless it has crashed. Does not wait until
-    /// it is ready.
-    pub(super) async fn restart_with(&mut self, id: Id, settings: &str) -> anyhow::Result<()> {
-        if !self.crashed.remove(id) {
-            self.keep_reports(id).await?;
-            let log = self.node(id).stop().await?;
-            eprintln!("--- log of {id} until its stop\n{log}---");
-        }
-        self.nodes[id].set_config(&self.configs[id].clone().with(settings)?)?;
-        self.node(id).begin()
     }
 
     /// Stops the load, and checks that no counter fell except to 0, that no span counts twice without a report,
@@ -412,7 +404,7 @@ impl Scenario {
         let running = self
             .nodes
             .iter_mut()
-            .filter(|(id, _)| !self.crashed.contains(*id));
+            .filter(|(id, _)| !self.down.contains(*id));
         try_join_all(running.map(|(_, node)| node.stop())).await?;
         self.prometheus.take_down().await
     }

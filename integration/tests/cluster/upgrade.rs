@@ -77,7 +77,8 @@ fn upgrade_from_88b52431_and_back_loses_and_doubles_nothing() -> anyhow::Result<
 
 #[test]
 fn upgrade_from_ce549916_and_back_loses_and_doubles_nothing() -> anyhow::Result<()> {
-    upgrade_node_by_node_and_back(WITH_VOTERS, "{}")
+    // As in an upgrade of the Helm chart. The release ignores this variable.
+    upgrade_with_environment(WITH_VOTERS, "{}", &["SPANMILL_INSTALLATION=tracing"])
 }
 
 #[test]
@@ -129,6 +130,15 @@ fn upgraded_generators_deliver_the_samples_of_a_removed_earlier_one() -> anyhow:
 }
 
 fn upgrade_node_by_node_and_back(release: Release, settings: &str) -> anyhow::Result<()> {
+    upgrade_with_environment(release, settings, &[])
+}
+
+/// Upgrades and goes back. Each node gets `environment` with its upgrade, and keeps it.
+fn upgrade_with_environment(
+    release: Release,
+    settings: &str,
+    environment: &[&str],
+) -> anyhow::Result<()> {
     let previous = release.program()?;
     Network::run(async |mut network| {
         let next = binary("spanmill")?;
@@ -139,6 +149,13 @@ fn upgrade_node_by_node_and_back(release: Release, settings: &str) -> anyhow::Re
                 .with(settings)
         };
         let mut cluster = Cluster::start_configured(&mut network, &previous, configure).await?;
+        for node in cluster
+            .generators
+            .iter_mut()
+            .chain(&mut cluster.distributors)
+        {
+            node.set_environment(environment.iter().copied().map(str::to_owned).collect());
+        }
         let distributors = cluster.addresses();
         let false_report = settings_reports::watch(&cluster);
         let roll = async |clients: &Clients| {

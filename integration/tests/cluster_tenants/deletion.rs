@@ -96,7 +96,10 @@ fn tenant_is_deleted_on_all_nodes_by_one_request() -> anyhow::Result<()> {
 fn unreachable_node_completes_the_deletion_when_it_returns() -> anyhow::Result<()> {
     Network::run(async |mut network| {
         let sink = RemoteWriteSink::start_at(network.own_address(), Faults::new()).await?;
-        let [mut d1, mut g1, mut g2, mut g3] = start(&mut network, &sink).await?;
+        // Only a majority of the voters ends series, so two generators must stay.
+        let names = ["g1", "g2", "g3", "g4", "d1"];
+        let [mut d1, mut g1, mut g2, mut g3, mut g4] =
+            start_nodes(&mut network, &sink, "{}", names).await?;
         set_canary(&g3).await?;
         push(&d1, "acme", CANARY, 1).await?;
         push(&d1, "globex", "pay", 1).await?;
@@ -105,13 +108,13 @@ fn unreachable_node_completes_the_deletion_when_it_returns() -> anyhow::Result<(
         // One node is stopped and has its series on disk, the other is killed.
         g2.stop().await?;
         g3.kill().await?;
-        for node in [&d1, &g1] {
+        for node in [&d1, &g1, &g4] {
             node.wait_until_dead("g3").await?;
         }
-        d1.wait_for_generators(1).await?;
+        d1.wait_for_generators(2).await?;
 
         let response = delete(&g1, "acme").await?;
-        ensure!(response["nodes"] == json!(["d1", "g1"]), "{response}");
+        ensure!(response["nodes"] == json!(["d1", "g1", "g4"]), "{response}");
         let left = response["left"].as_array().unwrap();
         let what = |left: &Value| left["what"].as_str().unwrap().to_owned();
         ensure!(
@@ -120,12 +123,15 @@ fn unreachable_node_completes_the_deletion_when_it_returns() -> anyhow::Result<(
         );
         // The tenant can be allowed again at once, and sends new spans.
         let response = allow(&d1, "acme").await?;
-        ensure!(response["nodes"] == json!(["d1", "g1"]), "{response}");
+        ensure!(response["nodes"] == json!(["d1", "g1", "g4"]), "{response}");
         ensure!(response["missing"][0]["node"] == "g3", "{response}");
         push(&d1, "acme", "again", 1_000).await?;
-        // The node that has the record is not the one that got the request. It keeps the record
-        // over a restart.
+        // The nodes that have the record are not the one that got the request. They keep it over a
+        // restart, during which neither can learn it from the other.
+        g4.stop().await?;
         g1.restart().await?;
+        g4.begin()?;
+        g4.ready().await?;
 
         for node in [&mut g2, &mut g3] {
             node.begin()?;
@@ -145,7 +151,7 @@ fn unreachable_node_completes_the_deletion_when_it_returns() -> anyhow::Result<(
             Ok(())
         })
         .await?;
-        for node in [&mut d1, &mut g1, &mut g2, &mut g3] {
+        for node in [&mut d1, &mut g1, &mut g2, &mut g3, &mut g4] {
             node.stop().await?;
         }
         sink.check_protocol()
