@@ -237,7 +237,7 @@ soak-tenants: test-programs $(if $(PROGRAMS),,dist-programs) ## Measure how much
 	SPANMILL_BIN_DIR=$(abspath $(or $(PROGRAMS),$(DIST_BIN))) $(TARGET_DIR)/debug/soak $(SOAK_ARGS)
 
 simulate: SIMULATION_SEEDS ?= 500..5000
-simulate: ## Simulate clusters with SIMULATION_SEEDS (500..5000); `make test` runs the first 500.
+simulate: ## Simulate clusters with SIMULATION_SEEDS (500..5000); `make test` runs up to 500.
 	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-node -p spanmill-ring \
 	  --test simulation -- --nocapture every_
 	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-generator --lib whatever_happens

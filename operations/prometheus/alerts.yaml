@@ -254,7 +254,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} gets no answers from a majority of the generators, and writes no samples."
+          summary: "{{ $labels.instance }} gets no answers from a majority of the voters, and writes no samples."
 
       - alert: SpanmillTenantsWaitForHome
         expr: spanmill_generator_home_waiting_tenants > 0

@@ -160,7 +160,7 @@ fn home_that_reaches_only_the_destination_writes_nothing() -> anyhow::Result<()>
             eventually("the warning", || async {
                 let log = home.log();
                 ensure!(
-                    log.contains("reaches no majority of the generators"),
+                    log.contains("reaches no majority of the voters"),
                     "{log}"
                 );
                 Ok(())
@@ -168,7 +168,7 @@ fn home_that_reaches_only_the_destination_writes_nothing() -> anyhow::Result<()>
             .await?;
             let problems = home.ring().await?["problems"].to_string();
             ensure!(
-                problems.contains("g1 reaches no majority of the generators"),
+                problems.contains("g1 reaches no majority of the voters"),
                 "{problems}"
             );
             network.stop_dropping("partition")

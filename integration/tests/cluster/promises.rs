@@ -390,7 +390,7 @@ async fn wait_for_successor(cluster: &Scenario, home: Id) -> anyhow::Result<Id> 
 
 async fn reports_no_majority(cluster: &Scenario, id: Id) -> anyhow::Result<()> {
     cluster.only_node_with(LACKS_QUORUM, &[id]).await?;
-    wait_for_problem(cluster, id, "reaches no majority of the generators").await
+    wait_for_problem(cluster, id, "reaches no majority of the voters").await
 }
 
 /// Checks that a healthy node names a silent one, and stays ready.

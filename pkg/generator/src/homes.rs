@@ -70,8 +70,8 @@ struct HomeState {
     /// The ring by which homes are chosen. It is empty while generators are `awaited`.
     placement: ArcSwap<Placement>,
     awaited: Mutex<Option<Awaited>>,
-    /// The other generators when this one began to stop. They may stop at the same time.
-    generators_before_stop: Mutex<Vec<String>>,
+    /// The other generators when this one began to stop, and whether any of them ran an earlier version.
+    generators_before_stop: Mutex<(Vec<String>, bool)>,
     entries: RwLock<BTreeMap<TenantId, Arc<Mutex<Entry>>>>,
     /// The value of [`Tenants::changes`] at the last tick.
     seen_instances: AtomicU64,

@@ -1,6 +1,6 @@
 //! The rules that apply while a cluster has generators of an earlier version.
 //!
-//! Version 0.1.0 differs only in its [`seats`]. Version 88b52431 has no roster: while the ring lists such a generator,
+//! Version 0.1.0 has more [`seats`], and its votes do not name the home. Version 88b52431 has no roster: while the ring lists such a generator,
 //! the cluster is *mixed*, and all generators follow that version's weaker rules. Their requests have the epoch 0.
 //! docs/internals/home-protocol.md describes the effects.
 
@@ -9,15 +9,15 @@ use std::time::Duration;
 use crate::limits::{MAX_VOTERS, SETTLING, SILENCE};
 use crate::messages::{Increments, Mark};
 use crate::roster::{NodeId, Roster};
-use crate::view::{Peer, View};
+use crate::view::{Awaited, Peer, View};
 use crate::voting::Gossip;
 
 /// Returns the largest number of voters. Generators of version 0.1.0 would give a seat to all others again.
-pub(crate) fn seats(do_all_limit_voters: bool) -> usize {
-    if do_all_limit_voters {
-        MAX_VOTERS
-    } else {
+pub(crate) fn seats(has_earlier_version: bool) -> usize {
+    if has_earlier_version {
         usize::MAX
+    } else {
+        MAX_VOTERS
     }
 }
 
@@ -67,6 +67,13 @@ impl View {
     /// Returns the roster, unless the cluster is mixed. Then gossip decides the quorum.
     pub(crate) fn roster_in_force(&self) -> Option<&Roster> {
         self.roster.as_deref().filter(|_| !self.is_mixed)
+    }
+
+    /// Returns whether a generator may have restored a state of which no voter knows: that of a mixed cluster or of
+    /// a single process. That is so in the first minute of a new roster.
+    pub(crate) fn may_have_states_without_votes(&self) -> bool {
+        let is_new = |roster: &Roster| !roster.has_dropped(roster.origin);
+        matches!(self.awaited, Awaited::AllBut(_)) && self.roster_in_force().is_some_and(is_new)
     }
 
     /// Returns whether a poll needs the answers of all generators within reach, because quorums need not overlap.

@@ -1,7 +1,7 @@
 //! Consensus on the one generator that writes a tenant's series, as two state machines without I/O.
 //!
 //! - [`Voting`] runs once in each node. It finds the generators that answer, and agrees on the [`Roster`] of voters.
-//! - [`Tenant`] runs for each tenant in each generator. It elects the home, and gets a majority for each collection.
+//! - [`Tenant`] runs for each tenant in each generator. It elects the home, and gets a quorum for each collection.
 //!
 //! States and counts are bytes here; a [`Host`] makes and reads them. Times are durations since any fixed moment,
 //! unless their name ends in `_ms`. docs/internals/home-protocol.md has the rules and the reasons.

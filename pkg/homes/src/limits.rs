@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// The time between two heartbeats to a generator, unless there is news.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
+/// The longest time for which a voter does not call a generator that has no seat.
+pub(crate) const RESTING_TIME: Duration = Duration::from_secs(4);
 /// The time without an answer after which a generator is out of reach.
 pub(crate) const SILENCE: Duration = Duration::from_secs(2);
 /// The time after a start or a regained quorum in which the remaining generators answer.

@@ -24,6 +24,8 @@ pub struct View {
     pub is_sealed: bool,
     /// Whether a generator runs a version without a roster. Then the rules of that version apply.
     pub is_mixed: bool,
+    /// Whether a generator runs any earlier version, whose votes do not name the home.
+    pub has_earlier_version: bool,
     /// Whether the generators that are missing in `peers` have had the time to answer.
     pub is_settled: bool,
     /// The time of the fastest clock when the epoch began. No earlier epoch has a later sample.
@@ -52,6 +54,8 @@ pub struct Peer {
     pub has_quorum: bool,
     /// Whether it is about to stop.
     pub is_leaving: bool,
+    /// Whether that stop is for good.
+    pub is_retiring: bool,
     /// The bound for the marks that it has lost in crashes.
     pub lost_marks: SampleBound,
 }

@@ -104,6 +104,7 @@ impl Voting {
 
     /// Sets the time for the next call, also in milliseconds since the Unix epoch.
     pub fn set_time(&mut self, now: Duration, now_ms: i64) {
+        self.excuse_stall(now.saturating_sub(self.now));
         // Callers read the time before they get their lock, so it can seem to go back.
         (self.now, self.now_ms) = (self.now.max(now), now_ms);
     }
@@ -202,9 +203,12 @@ impl Voting {
     pub fn unanswered(&self) -> BTreeMap<NodeId, String> {
         let silent = self.links.iter().filter(|(id, link)| {
             // A planned stop is no fault, unless the quorum depends on that generator.
-            let is_missed =
-                link.status.phase < Phase::Leaving || self.is_voter(id) && !self.status.has_quorum;
-            is_missed && self.now >= link.heard_until + SILENCE
+            let has_stopped = || {
+                self.status_of(id)
+                    .is_some_and(|it| it.phase >= Phase::Leaving)
+            };
+            self.now >= link.heard_until + SILENCE
+                && (self.is_voter(id) && !self.status.has_quorum || !has_stopped())
         });
         silent
             .filter_map(|(id, link)| Some((id.clone(), link.failure.clone()?)))
@@ -229,6 +233,14 @@ impl Voting {
             && !self.gossip.has_wrong_clock
             && !self.status.has_quorum
             && self.now >= self.quorum_changed + patience
+    }
+
+    /// Returns whether this generator or a peer reaches one of version 0.1.0.
+    fn has_earlier_version(&self) -> bool {
+        let mut peers = self.peers();
+        // Voters have the lists of all. Those of resting links can be outdated.
+        let counts = |peer: &Status| self.is_voter(&self.own.id) || self.is_voter(&peer.id);
+        peers.any(|peer| !peer.limits_voters || peer.reaches_earlier_version && counts(peer))
     }
 
     fn roster_id(&self) -> Option<(u64, u64)> {
@@ -323,6 +335,7 @@ impl Voting {
             proven_epoch: self.gossip.proven_epoch,
             is_retiring: self.gossip.is_retiring,
             limits_voters: true,
+            reaches_earlier_version: self.peers().any(|peer| !peer.limits_voters),
             hears: self
                 .heard()
                 .map(|peer| (peer.id.clone(), peer.incarnation))
@@ -366,6 +379,7 @@ impl Voting {
             roster,
             is_sealed: self.status.is_sealed,
             is_mixed,
+            has_earlier_version: is_mixed || self.has_earlier_version(),
             is_settled: is_complete || self.now >= self.quorum_changed + settling,
             horizon_ms: self.horizon_ms,
         };

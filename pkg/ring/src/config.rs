@@ -76,7 +76,7 @@ pub struct MemberlistConfig {
     /// its Kubernetes namespace. Parts with the same name reunite, even if they started apart. Gossip
     /// of nodes with another name is rejected. With a name, a generator that starts also waits for most
     /// nodes of `join_members`, so that the rollout of a wrong key stops. It is ready only when it reaches a
-    /// majority of the generators. Default: none.
+    /// majority of the voters. Default: none.
     pub installation: String,
 
     /// The name of the cluster. Gossip of nodes with another name is rejected. Default: empty.

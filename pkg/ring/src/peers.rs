@@ -72,7 +72,7 @@ pub(crate) struct Peers {
     waits_until: Instant,
     /// Until when a node of an installation waits for most of its seed nodes.
     awaits_seeds_until: Instant,
-    /// Whether this node reaches a majority of the generators.
+    /// Whether this node reaches a majority of the voters.
     has_quorum: bool,
     /// `None` after the probation.
     probation_ends: Option<Instant>,
@@ -222,7 +222,7 @@ impl Peers {
     /// key find each other, as when distributors and generators are updated at the same time. They are
     /// isolated if they are outnumbered by the seed nodes whose gossip they reject, or may still reject.
     fn outnumbered(&self, now: Instant) -> Option<Isolation> {
-        // With most generators, this is the part that writes samples.
+        // With most voters, this is the part that writes samples.
         if self.has_quorum && self.election.own().installation.is_some() {
             return None;
         }

@@ -336,7 +336,9 @@ impl Ring {
             Some(member) if member.is_alive => return Err(ForgetError::Alive),
             Some(member) => member.incarnation,
             // Generators remember a voter for longer than gossip does. An incarnation is a start time.
-            None if self.reports().iter().any(is_missed) => {
+            None if self.reports().iter().any(is_missed)
+                || self.stopped_generators().iter().any(|it| &*it.id == id) =>
+            {
                 self.0.clock.unix_millis().unsigned_abs()
             }
             None => return Err(ForgetError::Unknown),

@@ -1,6 +1,6 @@
 //! After a restart of the whole cluster, a generator waits for the others, which have saved their tenants.
 //!
-//! This is only for the files of earlier versions and mixed clusters. Otherwise the votes name the generator to wait for.
+//! This only follows a stop during which a generator ran an earlier version. Otherwise the votes name the generator to wait for.
 
 use std::time::{Duration, Instant};
 

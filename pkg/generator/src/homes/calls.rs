@@ -20,6 +20,9 @@ use super::{Homes, shared_targets, wire};
 const MAX_REQUESTS: usize = 128;
 const FULL_CALL_BYTES: usize = 1 << 20;
 
+/// How long increments wait for the lock of their tenant.
+const MAX_INCREMENTS_WAIT: Duration = Duration::from_millis(500);
+
 /// The speed that timeouts allow for the bytes of a call, in bytes per second.
 const SLOWEST_TRANSFER: f64 = 20e6;
 
@@ -226,6 +229,10 @@ impl Homes {
             _ => None,
         };
         let request = wire::read_request(request)?;
+        // The helpers of a large tenant would take all threads during its collection. They repeat their calls.
+        if increments.is_some() {
+            drop(self.entry(&tenant).try_lock_for(MAX_INCREMENTS_WAIT)?);
+        }
         let answer = wire::answer(self.with_entry(&tenant, |entry| {
             entry.answer(self, &tenant, now, (sender, request))
         }));

@@ -54,7 +54,7 @@ impl HomeMetrics {
             ),
             lacks_quorum: registry.add(
                 "home_lacks_quorum",
-                "Whether this generator writes no samples, because it reaches no majority of the generators",
+                "Whether this generator writes no samples, because it reaches no majority of the voters",
             ),
             unconfirmed_collections: registry.add(
                 "home_unconfirmed_collections",

@@ -13,13 +13,17 @@ use super::{Homes, shard_settings};
 const START_MS: u64 = 10_000;
 
 impl Homes {
-    /// Begins a planned stop, and notes the other generators. If all stop, the next process waits for them.
+    /// Begins a planned stop. A permanent one also gives up the seat of a voter.
     pub fn prepare_stop(&self, is_permanent: bool) {
         let voter = &self.state.voter;
         if is_permanent {
             voter.retire();
         }
-        *self.state.generators_before_stop.lock() = voter.view().peers.keys().cloned().collect();
+        let view = voter.view();
+        *self.state.generators_before_stop.lock() = (
+            view.peers.keys().cloned().collect(),
+            view.has_earlier_version,
+        );
         voter.enter(Phase::Leaving);
     }
 

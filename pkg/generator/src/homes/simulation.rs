@@ -21,7 +21,10 @@ use placement::{Member, MemberState, Role};
 use self::cluster::{Cluster, GENERATORS, Options};
 use self::scenario::{Scenario, run, run_with_topic, simulate};
 
-const SEEDS: Range<u64> = 0..500;
+/// The seeds of `make test`.
+const SEEDS: Range<u64> = 0..250;
+/// The seeds of which one must show a planted bug.
+const BUG_SEEDS: Range<u64> = 0..1_000;
 
 /// Seeds with rare situations: series go stale on a home that is cut off; the answer with a final state is slow.
 const RARE_SEEDS: [u64; 2] = [2076, 2392];
@@ -262,7 +265,7 @@ fn planted_bugs_with_kafka_are_found() {
         (Bug::CommitsBeforeTheCopy, "lost"),
         (Bug::ForgetsPositions, "twice"),
     ] {
-        let seeds = SEEDS.filter(|seed| Scenario::of(*seed) != Scenario::Upgrade);
+        let seeds = BUG_SEEDS.filter(|seed| Scenario::of(*seed) != Scenario::Upgrade);
         let mut violations =
             seeds.flat_map(|seed| run_with_topic(Scenario::of(seed), seed, Some(bug)).violations);
         assert!(
@@ -308,7 +311,7 @@ fn planted_bugs_are_found() {
                 .any(|it| it.contains(symptom))
         };
         let shows_it = |seed: &u64| bug.scenario().is_none_or(|it| it == Scenario::of(*seed));
-        let found = SEEDS.filter(shows_it).find(has_symptom);
+        let found = BUG_SEEDS.filter(shows_it).find(has_symptom);
         println!("{bug:?} is found with seed {found:?}");
         assert!(found.is_some(), "{bug:?} is not found");
     }

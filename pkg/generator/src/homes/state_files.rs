@@ -22,6 +22,8 @@ const SEED: u64 = 0;
 
 /// The name of the file with the time of the stop, and the other generators at that time, one on each line.
 const GENERATORS_FILE: &str = "generators";
+/// The start of that file if the votes say which generators to wait for. Earlier versions read it as a sign, and wait.
+const NO_WAIT: &str = "+";
 
 impl Homes {
     /// Saves the states and increments that no other generator has, and the spans that wait for their
@@ -76,7 +78,7 @@ impl Homes {
             tracing::warn!(
                 spans,
                 "no home has confirmed the last counts of this generator; to keep them, start it again, and remove \
-                 it when most generators work"
+                 it when most voters work"
             );
         } else {
             self.state.voter.remove_files();
@@ -108,16 +110,10 @@ impl Homes {
     }
 
     fn save_generators(&self, state_dir: &StateDir) -> io::Result<()> {
-        if !self.state.voter.view().may_restart_without_votes() {
-            return Ok(());
-        }
-        let mut text = self
-            .tenants
-            .dependencies
-            .clock
-            .corrected_millis()
-            .to_string();
-        for id in &*self.state.generators_before_stop.lock() {
+        let (generators, needs_wait) = &*self.state.generators_before_stop.lock();
+        let now_ms = self.tenants.dependencies.clock.corrected_millis();
+        let mut text = format!("{}{now_ms}", if *needs_wait { "" } else { NO_WAIT });
+        for id in generators {
             text = text + "\n" + id;
         }
         fs::create_dir_all(state_dir.path())?;
@@ -132,6 +128,9 @@ impl Homes {
         };
         // A file that stays only makes the next start wait.
         let _ = fs::remove_file(path);
+        if text.starts_with(NO_WAIT) {
+            return;
+        }
         let mut lines = text.lines();
         *self.state.awaited.lock() = Some(Awaited {
             stopped_ms: lines.next().and_then(|line| line.parse().ok()).unwrap_or(0),

@@ -255,7 +255,7 @@ impl Voter {
     fn observe(&self, observation: &Observation) -> Gossip {
         let (view, mut known) = (self.view(), self.0.members.lock());
         known.retain(|id, _| view.peers.contains_key(&**id));
-        let mut nodes = Vec::new();
+        let (mut nodes, mut forgotten) = (Vec::new(), observation.forgotten.clone());
         for (member, can_vote) in &observation.members {
             known.insert(Arc::clone(&member.id), member.clone());
             if *member.id == view.id {
@@ -277,11 +277,14 @@ impl Voter {
                     is_leaving: member.state == MemberState::Leaving,
                     can_vote: *can_vote,
                 });
+            } else if member.is_alive && member.role.generates() {
+                // After a return to a version without homes, it runs but will never vote.
+                forgotten.insert(member.id.to_string(), member.incarnation);
             }
         }
         Gossip {
             nodes,
-            forgotten: observation.forgotten.clone(),
+            forgotten,
             has_wrong_clock: matches!(self.0.clock.state(), ClockState::Wrong { .. }),
             phase: *self.0.phase.lock(),
             is_retiring: self.0.is_retiring.load(Ordering::Relaxed),
@@ -334,11 +337,11 @@ impl Health {
         (self.unanswered, self.cut_off) = (unanswered, voting.cut_off());
         if view.own.has_quorum {
             if self.has_quorum.replace(true) == Some(false) {
-                tracing::info!("this generator reaches a majority of the generators again");
+                tracing::info!("this generator reaches a majority of the voters again");
             }
         } else if voting.lacks_quorum() && self.has_quorum.replace(false) != Some(false) {
             tracing::warn!(
-                "this generator reaches no majority of the generators, so it writes no samples; if the others are \
+                "this generator reaches no majority of the voters, so it writes no samples; if the others are \
                  gone for good, run `spanmillctl ring forget` for them"
             );
         }

@@ -106,6 +106,8 @@ impl Step<'_> {
             // The tenant's last epoch is unknown. Its home and its copy are most likely among the first of the order.
             let mut poll = Poll::new(self.host, self.view, 0, self.now);
             poll.include(self.order.iter().cloned());
+            poll.audience
+                .take_if(|_| self.view.may_have_states_without_votes());
             let probing = Probing {
                 poll,
                 term: 0,
@@ -223,7 +225,9 @@ impl Step<'_> {
                     .holders
                     .extend(answer.state.is_some().then(|| by.to_owned()));
                 claiming.horizon_ms = claiming.horizon_ms.max(answer.horizon_ms);
-                claiming.add(answer.mark, answer.home, answer.state);
+                // Version 0.1.0 always names the candidate.
+                let marked_by = answer.home.filter(|home| *home != self.view.id);
+                claiming.add(answer.mark, marked_by, answer.state);
             }
         }
         self.advance_claim();

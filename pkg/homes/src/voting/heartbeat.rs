@@ -65,6 +65,9 @@ pub(super) struct Status {
     /// Whether its version limits the number of voters. Version 0.1.0 gives each generator a seat.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(super) limits_voters: bool,
+    /// Whether it reaches a generator that does not limit them.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) reaches_earlier_version: bool,
     /// The ids and incarnations of the generators that answer it.
     pub(super) hears: BTreeMap<NodeId, u64>,
     /// Those of them that also get its answers, sorted.
@@ -154,6 +157,7 @@ impl Status {
             zone: self.zone.clone(),
             has_quorum: self.has_quorum,
             is_leaving: self.phase >= Phase::Leaving,
+            is_retiring: self.is_retiring,
             lost_marks: self.lost_marks.clone(),
         }
     }

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use super::heartbeat::{Link, Status};
 use super::{Phase, Voting};
-use crate::limits::{CLOCK_LEAD_STEP_MS, HEARTBEAT_INTERVAL, RETURN_TIME, SETTLING};
+use crate::limits::{
+    CLOCK_LEAD_STEP_MS, HEARTBEAT_INTERVAL, RESTING_TIME, RETURN_TIME, SETTLING, SILENCE,
+};
 use crate::view::Awaited;
 
 impl Voting {
@@ -18,6 +20,29 @@ impl Voting {
         if let Some(link) = self.links.get_mut(id) {
             link.wake(self.now);
         }
+    }
+
+    /// Keeps resting links alive over a short stall of this process, which has delayed the tick that renews them.
+    pub(super) fn excuse_stall(&mut self, stall: Duration) {
+        if (HEARTBEAT_INTERVAL..SILENCE).contains(&stall) {
+            let resting = self.links.values_mut().filter(|link| link.is_resting);
+            resting.for_each(|link| link.heard_until += stall);
+        }
+    }
+
+    /// Returns the last status of a generator, unless another process is known to have its id.
+    pub(super) fn status_of(&self, id: &str) -> Option<&Status> {
+        let Some(link) = self.links.get(id) else {
+            return (id == self.own.id).then_some(&self.status);
+        };
+        let is_later = |incarnation: &u64| *incarnation > link.status.incarnation;
+        let mut seen = self.gossip.nodes.iter().filter(|seen| seen.node.id == id);
+        let is_current = self.now < link.heard_until
+            || !seen.any(|seen| is_later(&seen.node.incarnation))
+                && !self
+                    .peers()
+                    .any(|peer| peer.hears.get(id).is_some_and(is_later));
+        is_current.then_some(&link.status)
     }
 
     pub(super) fn heard(&self) -> impl Iterator<Item = &Status> {
@@ -73,13 +98,17 @@ impl Voting {
             let is_present = !self.status.has_quorum || self.is_linked(id);
             (is_present, self.may_rest(link, &voters))
         });
-        let found: Vec<_> = found.collect();
+        let (found, is_voter) = (Vec::from_iter(found), self.is_voter(&self.own.id));
         for ((id, link), (is_present, may_rest)) in self.links.iter_mut().zip(found) {
             if is_present {
                 link.absent_since = now;
             }
             link.is_resting = may_rest;
-            if may_rest {
+            if may_rest && is_voter && now >= link.send_at + RESTING_TIME {
+                // Its own calls do not show that it can be called. If it cannot, it must lose its quorum.
+                link.wake(now);
+                link.heard_until = now + SILENCE;
+            } else if may_rest {
                 // The time for the first answer after it wakes.
                 link.heard_until = link.heard_until.max(now + SETTLING);
             }
@@ -123,8 +152,10 @@ impl Voting {
     pub(super) fn update_awaited(&mut self) -> Awaited {
         let (now, status) = (self.now, &self.status);
         // The previous view has those that have just gone.
-        let gone = self.view.peers.keys().filter(|id| !status.reaches(id));
-        self.last_reached.extend(gone.map(|id| (id.clone(), now)));
+        let peers = self.view.peers.iter();
+        let gone = peers.filter(|(id, peer)| !status.reaches(id) && !peer.is_retiring);
+        self.last_reached
+            .extend(gone.map(|(id, _)| (id.clone(), now)));
         // Without a quorum, nothing can be decided anyway, so that time does not count.
         let quorum_since = if status.has_quorum {
             self.quorum_changed

@@ -131,15 +131,10 @@ impl Voting {
         };
         let mut peers = self.peers().filter(|peer| peer.phase < Phase::Finished);
         peers.any(|peer| {
-            peer.proven_epoch < self.view.epoch()
+            let mut earlier_voters = roster.voters_since(peer.proven_epoch);
+            peer.proven_epoch < self.view.epoch() && earlier_voters.any(|id| *id == self.own.id)
                 || is_voter && (hands_seat_on || peer.phase == Phase::Leaving || relies_on_it(peer))
         })
-    }
-
-    /// Returns the last known status of a generator.
-    fn status_of(&self, id: &str) -> Option<&Status> {
-        let other = self.links.get(id).map(|link| &link.status);
-        other.or((id == self.own.id).then_some(&self.status))
     }
 
     /// Returns the voters that should follow the `seated` ones.
@@ -186,7 +181,7 @@ impl Voting {
             has_seat: seated.contains_key(id),
             standing: standing(id),
         });
-        let seats = earlier_versions::seats(self.peers().all(|peer| peer.limits_voters));
+        let seats = earlier_versions::seats(self.has_earlier_version());
         seats::assign(&candidates.collect::<Vec<_>>(), seats)
     }
 

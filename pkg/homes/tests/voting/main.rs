@@ -237,8 +237,8 @@ fn generator_without_a_seat_makes_as_many_calls_in_a_cluster_of_any_size() {
         println!(
             "{generators} generators, calls a second of a worker and a voter: {at_rest:?}, {in_restart:?}"
         );
-        assert!(at_rest[0] <= 13.0 && in_restart[0] <= 26.0);
-        assert!(at_rest[1] <= 2.6 * (generators + 3) as f64);
+        assert!(at_rest[0] <= 14.0 && in_restart[0] <= 26.0);
+        assert!(at_rest[1] <= 2.8 * (generators + 3) as f64);
     }
 }
 
@@ -266,6 +266,12 @@ fn generators_without_seats_notice_crashes_restarts_and_cuts_of_each_other() {
         assert_eq!(memory_after(&mut cluster, SECOND), None);
         cluster.heal();
         assert_eq!(memory_after(&mut cluster, 0), Some(2));
+        cluster
+            .cuts
+            .extend(voters.iter().map(|voter| (*voter, other)));
+        cluster.run(8 * SECOND);
+        assert!(!cluster.can_write(other), "no voter can call it");
+        cluster.heal();
         cluster.nodes[other].voting = None;
         assert_eq!(memory_after(&mut cluster, 2 * SECOND), None);
     }

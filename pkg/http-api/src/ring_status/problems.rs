@@ -70,7 +70,7 @@ fn reported(node: &str, report: &NodeReport) -> Vec<String> {
     let mut problems = Vec::new();
     if report.has_quorum == Some(false) {
         problems.push(format!(
-            "{node} reaches no majority of the generators, so it writes no samples"
+            "{node} reaches no majority of the voters, so it writes no samples"
         ));
     }
     for (generator, reason) in &report.unanswered {

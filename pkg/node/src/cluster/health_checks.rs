@@ -95,7 +95,7 @@ impl Cluster {
     /// Waits until this generator can write samples, so that no rollout completes without them. It
     /// votes and counts spans meanwhile. Cancel-safe.
     pub(super) async fn until_quorum(&self, readiness: &Readiness) {
-        let reason = "it has not reached a majority of the generators since its start; start the \
+        let reason = "it has not reached a majority of the voters since its start; start the \
                       others, or run `spanmillctl ring forget` for those that are gone for good";
         readiness.set_unanswered(Some(reason.to_owned()));
         while self.voter.has_quorum() != Some(true) {

@@ -98,7 +98,7 @@ impl Cluster {
         } else {
             let message = write(&heartbeat).ok()?;
             let response = connections.call(self, &to, HEARTBEAT, message, heartbeat.timeout());
-            let read = |bytes| read(&bytes).map_err(|status| failure(&to, &status));
+            let read = |bytes: Bytes| read(&bytes).map_err(|status| failure(&to, &status));
             response.await.and_then(read)
         };
         spawn_blocking(move || voter.answered(&to.id, sent, answer, Instant::now()))
