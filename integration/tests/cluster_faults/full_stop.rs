@@ -1,8 +1,12 @@
 //! Generators that start while most others are down wait for them.
 
-use spanmill_integration::{ClusterConfig, Network};
+use std::fs;
 
-use super::{is_not_ready, logs, node, start, stop};
+use anyhow::ensure;
+use serde_json::Value;
+use spanmill_integration::{ClusterConfig, Network, Node, eventually};
+
+use super::{is_not_ready, node, start, stop};
 
 #[test]
 fn generator_with_an_empty_disk_starts_no_cluster_alone() -> anyhow::Result<()> {
@@ -18,7 +22,7 @@ fn generator_with_an_empty_disk_starts_no_cluster_alone() -> anyhow::Result<()> 
         start([&mut g2]).await?;
         g1.ready().await?;
         d1.ready().await?;
-        logs(&g1, "the voters of the cluster have changed").await?;
+        stores_voters(&g1, &["g1", "g2"]).await?;
 
         // The stored voters take precedence over the minimum.
         g2.stop().await?;
@@ -37,7 +41,9 @@ fn generator_is_not_ready_without_a_majority_but_distributors_are() -> anyhow::R
         let (mut d1, mut g1) = (node(d1, &config)?, node(g1, &config)?);
         let (mut g2, mut g3) = (node(g2, &config)?, node(g3, &config)?);
         start([&mut d1, &mut g1, &mut g2, &mut g3]).await?;
-        logs(&g1, "g1, g2, g3").await?;
+        for generator in [&g1, &g2, &g3] {
+            stores_voters(generator, &["g1", "g2", "g3"]).await?;
+        }
         tokio::try_join!(d1.kill(), g1.kill(), g2.kill(), g3.kill())?;
 
         g1.begin()?;
@@ -47,4 +53,16 @@ fn generator_is_not_ready_without_a_majority_but_distributors_are() -> anyhow::R
         g1.ready().await?;
         stop([d1, g1, g2, g3]).await
     })
+}
+
+/// Waits until `roster.json` has these voters. A generator writes it in the background, after it has logged them.
+async fn stores_voters(generator: &Node, want: &[&str]) -> anyhow::Result<()> {
+    eventually("the voters in roster.json", || async {
+        let text = fs::read_to_string(generator.directory().join("data/roster.json"))?;
+        let file: Value = serde_json::from_str(&text)?;
+        let voters = &file["content"]["roster"]["current"]["voters"];
+        ensure!(want.iter().all(|id| voters.get(*id).is_some()), "{text}");
+        Ok(())
+    })
+    .await
 }
