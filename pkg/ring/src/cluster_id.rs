@@ -7,7 +7,8 @@
 //!
 //! Nodes with `memberlist.installation` propose the id that is derived from it, so parts that start
 //! apart choose the same one. Their cluster may be older than that setting, and have a random id. A
-//! derived id therefore gives way to any other id of the same installation.
+//! derived id therefore gives way to any other id of the same installation. Such an older cluster may
+//! also have nodes with different names, so names keep nodes apart only if one has a derived id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -86,6 +87,12 @@ impl ClaimedId {
     fn is_derived(self) -> bool {
         self.installation == Some(self.id)
     }
+
+    /// Returns whether this id excludes a node of another installation. A proposal does not exclude a
+    /// final id: distributors store none, and must find that of their cluster after each start.
+    fn excludes_foreign(self, other: Self) -> bool {
+        self.is_derived() && self.id != other.id && (self.is_final || !other.is_final)
+    }
 }
 
 impl IdElection {
@@ -120,10 +127,11 @@ impl IdElection {
         now: Instant,
     ) -> Admission {
         let installations = self.own.installation.zip(theirs.installation);
-        if installations.is_some_and(|(own, other)| own != other) {
+        let is_same_installation = installations.is_some_and(|(own, other)| own == other);
+        let is_foreign = installations.is_some() && !is_same_installation;
+        if is_foreign && (theirs.excludes_foreign(self.own) || self.own.excludes_foreign(theirs)) {
             return Admission::Rejected;
         }
-        let is_same_installation = installations.is_some();
         match (self.own.is_final, theirs.is_final) {
             (_, true) if theirs.id == self.own.id => self.own.is_final = true,
             (true, true) if is_same_installation && self.own.is_derived() => {
@@ -261,7 +269,10 @@ mod tests {
             ),
             ("two older clusters", [(Some(7), a), (Some(8), a)], None),
             ("two installations", [(None, a), (None, b)], None),
-            ("a copied disk", [(Some(7), a), (Some(7), b)], None),
+            ("two namespaces", [(Some(7), a), (Some(7), b)], Some(7)),
+            ("a new name", [(Some(10), a), (Some(10), b)], Some(10)),
+            ("two older ones", [(Some(7), a), (Some(8), b)], None),
+            ("a foreign older one", [(None, a), (Some(7), b)], None),
             ("an unnamed cluster", [(None, a), (Some(7), None)], None),
         ] {
             for order in [[0, 1], [1, 0]] {
@@ -289,15 +300,27 @@ mod tests {
     }
 
     #[test]
-    fn new_node_of_an_installation_joins_seed_nodes_of_an_earlier_version() {
-        let installation = Some(ClusterId(10));
-        let mut election = IdElection::new(None, installation, 1);
-        let seeds = [address(1)].into();
-        election.receive(address(1), claimed(77, true), &seeds, Instant::now());
-        let want = ClaimedId {
-            installation,
-            ..claimed(77, true)
-        };
-        assert_eq!(election.own(), want);
+    fn new_node_joins_an_older_cluster_of_any_name_but_no_other_installation() {
+        let other = Some(ClusterId(5));
+        for (case, known, installation, joins) in [
+            ("an earlier version", Some(77), None, true),
+            ("an older cluster in two namespaces", Some(77), other, true),
+            ("another installation", Some(5), other, false),
+            ("another one that is starting", None, other, false),
+        ] {
+            let (now, seeds) = (Instant::now(), BTreeSet::from([address(1)]));
+            let mut seed = IdElection::new(known.map(ClusterId), installation, 0);
+            let mut new = IdElection::new(None, Some(ClusterId(10)), 0);
+            let admissions = [
+                seed.receive(address(2), new.own(), &seeds, now),
+                new.receive(address(1), seed.own(), &seeds, now),
+            ];
+            let (admission, id) = match joins {
+                true => (Admission::Accepted, 77),
+                false => (Admission::Rejected, 10),
+            };
+            assert_eq!(admissions, [admission; 2], "{case}");
+            assert_eq!((new.own().id.0, new.own().is_final), (id, joins), "{case}");
+        }
     }
 }

@@ -73,10 +73,11 @@ pub struct MemberlistConfig {
     pub cluster_id: String,
 
     /// A name that tells this installation from others with the same `cluster_label` and key, such as
-    /// its Kubernetes namespace. Parts with the same name reunite, even if they started apart. Gossip
-    /// of nodes with another name is rejected. With a name, a generator that starts also waits for most
-    /// nodes of `join_members`, so that the rollout of a wrong key stops. It is ready only when it reaches a
-    /// majority of the voters. Default: none.
+    /// its Kubernetes namespace. A new cluster derives its id from it, so all its nodes need the same
+    /// name. Parts with the same name reunite, even if they started apart. A cluster that already has an
+    /// id keeps it, even if its nodes get different names. With a name, a generator that starts also waits
+    /// for most nodes of `join_members`, so that the rollout of a wrong key stops. It is ready only when it
+    /// reaches a majority of the voters. Default: none.
     pub installation: String,
 
     /// The name of the cluster. Gossip of nodes with another name is rejected. Default: empty.
