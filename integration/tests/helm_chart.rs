@@ -56,6 +56,28 @@ impl Release {
         Ok(Self { text, resources })
     }
 
+    /// Renders an upgrade against [`kubernetes_api`]. `secret` is the installed Secret with the keys.
+    async fn upgrade(values: &str, secret: Value) -> anyhow::Result<Self> {
+        let api = axum::Router::new().fallback(move |uri: Uri| async move {
+            match kubernetes_api(uri.path(), secret) {
+                Some(body) => (StatusCode::OK, axum::Json(body)),
+                None => (StatusCode::NOT_FOUND, axum::Json(json!({}))),
+            }
+        });
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let server = format!("--kube-apiserver=http://{}", listener.local_addr()?);
+        let arguments = [
+            "--dry-run=server",
+            "--disable-openapi-validation",
+            "--is-upgrade",
+            &server,
+        ];
+        tokio::select! {
+            served = axum::serve(listener, api).into_future() => anyhow::bail!("{served:?}"),
+            release = Self::render(values, &arguments) => release,
+        }
+    }
+
     /// Returns the resource whose name has this suffix.
     fn get(&self, kind: &str, suffix: &str) -> &Value {
         let name = format!("traces-spanmill{suffix}");
@@ -353,8 +375,70 @@ async fn upgrade_first_checks_the_new_settings_in_a_job() -> anyhow::Result<()> 
     let pod = &job["spec"]["template"];
     ensure!(pod["metadata"]["labels"]["app.kubernetes.io/name"] == "spanmill-check");
     ensure!(pod["spec"]["containers"][0]["args"][3] == "--config.verify");
+    let want = json!({"requests": {"cpu": "50m", "memory": "64Mi"}, "limits": {"memory": "1Gi"}});
+    ensure!(pod["spec"]["containers"][0]["resources"] == want);
     for index in [1, 2] {
         ensure!(pod["spec"]["volumes"][index]["configMap"]["name"] == "traces-spanmill-check");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn check_that_might_not_work_is_left_out_by_default() -> anyhow::Result<()> {
+    let sidecar = "extraContainers: [{name: agent, image: 'agent:1'}]";
+    let of_distributors = format!("distributor: {{{sidecar}}}");
+    let always = format!("{sidecar}\nconfigCheck: always\nexistingClusterSecret: mine");
+    for (values, has_check) in [
+        ("configCheck: never", false),
+        (
+            "extraObjects: [{apiVersion: v1, kind: Secret, metadata: {name: a}}]",
+            false,
+        ),
+        (sidecar, false),
+        (
+            "generator: {initContainers: [{name: a, image: 'a:1'}]}",
+            false,
+        ),
+        (
+            "extraVolumes: [{name: a, persistentVolumeClaim: {claimName: a}}, {name: b, emptyDir: {}}]",
+            false,
+        ),
+        ("podAnnotations: {vault.hashicorp.com/role: a}", false),
+        (
+            "generator: {podAnnotations: {example.com/agent-inject: 'true'}}",
+            false,
+        ),
+        (
+            "extraVolumes: [{name: a, secret: {secretName: a}}]\npodAnnotations: {team: a}",
+            true,
+        ),
+        (of_distributors.as_str(), true),
+        (always.as_str(), true),
+    ] {
+        let release = Release::render(values, &["--is-upgrade"]).await?;
+        for kind in ["ConfigMap", "Job"] {
+            ensure!(
+                release.get(kind, "-check").is_object() == has_check,
+                "{values}"
+            );
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn check_uses_the_service_account_unless_the_upgrade_creates_it() -> anyhow::Result<()> {
+    let installed = Release::render("", &[]).await?;
+    let secret = installed.get("Secret", "-cluster");
+    for (values, want) in [
+        ("serviceAccount: {create: true}", Some("traces-spanmill")),
+        ("serviceAccount: {create: true, name: new}", None),
+        ("serviceAccountName: mine", Some("mine")),
+    ] {
+        let release = Release::upgrade(values, secret.clone()).await?;
+        let pod = release.part("Job-check/spec/template/spec")?;
+        ensure!(pod.is_object(), "{values}");
+        ensure!(pod["serviceAccountName"].as_str() == want, "{values}");
     }
     Ok(())
 }
@@ -463,25 +547,8 @@ async fn an_upgrade_keeps_the_keys_the_address_family_and_the_replicas_of_an_aut
         "keys are not random"
     );
 
-    let secret = installed.clone();
-    let api = axum::Router::new().fallback(move |uri: Uri| async move {
-        match kubernetes_api(uri.path(), secret) {
-            Some(body) => (StatusCode::OK, axum::Json(body)),
-            None => (StatusCode::NOT_FOUND, axum::Json(json!({}))),
-        }
-    });
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let server = format!("--kube-apiserver=http://{}", listener.local_addr()?);
-    let arguments = [
-        "--dry-run=server",
-        "--disable-openapi-validation",
-        "--is-upgrade",
-        &server,
-    ];
-    let upgraded = tokio::select! {
-        served = axum::serve(listener, api).into_future() => anyhow::bail!("{served:?}"),
-        release = Release::render("generator: {autoscaling: {enabled: true}}", &arguments) => release?,
-    };
+    let values = "generator: {autoscaling: {enabled: true}}";
+    let upgraded = Release::upgrade(values, installed.clone()).await?;
     ensure!(*upgraded.get("Secret", "-cluster") == installed);
     ensure!(upgraded.workloads()[1]["replicas"] == 7);
     ensure!(fresh.config().contains("::") && !upgraded.config().contains("::"));
@@ -496,7 +563,7 @@ async fn an_upgrade_keeps_the_keys_the_address_family_and_the_replicas_of_an_aut
 /// Returns what Kubernetes would answer to the look-ups of the chart.
 fn kubernetes_api(path: &str, secret: Value) -> Option<Value> {
     let groups: [(&str, &[&str]); 5] = [
-        ("v1", &["ConfigMap", "Secret", "Service"]),
+        ("v1", &["ConfigMap", "Secret", "Service", "ServiceAccount"]),
         ("apps/v1", &["Deployment", "StatefulSet"]),
         ("autoscaling/v2", &["HorizontalPodAutoscaler"]),
         ("networking.k8s.io/v1", &["NetworkPolicy"]),
@@ -520,6 +587,9 @@ fn kubernetes_api(path: &str, secret: Value) -> Option<Value> {
         "/api" => json!({"versions": ["v1"]}),
         "/apis" => json!({"groups": named.collect::<Vec<_>>()}),
         "/api/v1/namespaces/tracing/secrets/traces-spanmill-cluster" => secret,
+        "/api/v1/namespaces/tracing/serviceaccounts/traces-spanmill" => {
+            json!({"apiVersion": "v1", "kind": "ServiceAccount"})
+        }
         "/api/v1/namespaces/tracing/configmaps/traces-spanmill" => {
             let data = json!({"spanmill.yaml": "server:\n  grpc_listen_address: 0.0.0.0\n"});
             json!({"apiVersion": "v1", "kind": "ConfigMap", "data": data})

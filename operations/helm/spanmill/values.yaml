@@ -113,7 +113,8 @@ networkPolicy:
 existingClusterSecret: ""
 
 # When a Job checks config, overrides and plans before anything changes: upgrade, always or never. Argo CD renders
-# every sync as an installation, so it needs always.
+# every sync as an installation, so it needs always. With upgrade, the chart leaves out a Job that might not work,
+# such as one for pods with sidecars (see the README).
 configCheck: upgrade
 
 # Must be above shutdown_delay + shutdown_deadline, which are 35 s.

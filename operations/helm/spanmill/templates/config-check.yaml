@@ -2,7 +2,12 @@
 {{- if and (eq $when "always") (not .Values.existingClusterSecret) -}}
   {{- fail "configCheck: always needs existingClusterSecret, because the check runs before the chart creates a Secret" -}}
 {{- end -}}
-{{- if or (eq $when "always") (and (eq $when "upgrade") .Release.IsUpgrade) -}}
+{{- /* The Job runs before the other resources change, has no sidecars, and cannot share a volume with a running pod. */ -}}
+{{- $generator := include "spanmill.podValues" (list . "generator") | fromYaml -}}
+{{- $mayFail := or .Values.extraObjects $generator.extraContainers $generator.initContainers -}}
+{{- range $generator.extraVolumes }}{{ $mayFail = or $mayFail .persistentVolumeClaim }}{{ end -}}
+{{- range keys $generator.podAnnotations }}{{ $mayFail = or $mayFail (regexMatch "vault|agent-inject" .) }}{{ end -}}
+{{- if or (eq $when "always") (and (eq $when "upgrade") .Release.IsUpgrade (not $mayFail)) -}}
 {{- $name := printf "%s-check" (include "spanmill.name" .) -}}
 {{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
 
@@ -10,7 +15,9 @@
 {{- $pod := include "spanmill.pod" (list . "generator") | fromYaml -}}
 {{- $container := omit (first $pod.spec.containers) "ports" "readinessProbe" "startupProbe" "livenessProbe" -}}
 {{- $_ := set $container "args" (append $container.args "--config.verify") -}}
-{{- $_ = set $container "resources" (.Values.distributor.resources | default dict) -}}
+{{- /* Small requests fit into a full cluster. The limits are for namespaces whose quota requires some. */ -}}
+{{- $resources := pick (.Values.distributor.resources | default dict) "limits" -}}
+{{- $_ = set $container "resources" (set $resources "requests" (dict "cpu" "50m" "memory" "64Mi")) -}}
 {{- $_ = set $container "terminationMessagePolicy" "FallbackToLogsOnError" -}}
 {{- $volumes := list (dict "name" "data" "emptyDir" (dict "sizeLimit" "64Mi")) -}}
 {{- range $pod.spec.volumes -}}
@@ -23,7 +30,11 @@
 {{- $spec := omit $pod.spec "topologySpreadConstraints" "affinity" -}}
 {{- with ($pod.spec.affinity).nodeAffinity }}{{ $_ = set $spec "affinity" (dict "nodeAffinity" .) }}{{ end -}}
 {{- /* The chart's ServiceAccount may not exist yet. */ -}}
-{{- if (.Values.serviceAccount).create }}{{ $_ = unset $spec "serviceAccountName" }}{{ end -}}
+{{- if (.Values.serviceAccount).create -}}
+  {{- if not (lookup "v1" "ServiceAccount" .Release.Namespace $spec.serviceAccountName) -}}
+    {{- $_ = unset $spec "serviceAccountName" -}}
+  {{- end -}}
+{{- end -}}
 {{- $_ = set $spec "containers" (list $container) -}}
 {{- $_ = set $spec "volumes" $volumes -}}
 {{- $_ = set $spec "restartPolicy" "Never" -}}
