@@ -73,7 +73,8 @@ class Cluster:
         env = {key: base64.b64decode(value).decode() for key, value in secret.items()}
         fields = {"metadata.name": f"{name}-0", "metadata.namespace": "tracing", "status.podIP": address}
         for entry in container["env"]:
-            env[entry["name"]] = entry.get("value") or fields.get(entry["valueFrom"]["fieldRef"]["fieldPath"], "")
+            value = entry.get("value") or fields.get(entry["valueFrom"]["fieldRef"]["fieldPath"], "")
+            env[entry["name"]] = moved(value)
         command = ["nsenter", f"--net=/run/netns/{pod}", self.programs / "spanmill", *map(moved, container["args"])]
         return Process(command, self.work / pod, env), f"[{address}]" if ":" in address else address
 
