@@ -9,6 +9,10 @@ use super::node::COLLECTION_INTERVAL_MS;
 /// The number of series, without overflow series, of tenants in runs with a limit. They send more span names.
 const SERIES_LIMIT: u64 = 3;
 
+/// How long planned changes can hold a tenant that is fed by Kafka. Each of three moves it twice, and its time stands
+/// for three seconds after each move.
+const MOVES_MS: u64 = 3 * 2 * 3_000;
+
 /// The changes or failures of one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scenario {
@@ -333,7 +337,7 @@ impl Cluster {
         if gap_ms
             > scenario
                 .max_gap_ms()
-                .saturating_add(10_000 * u64::from(self.options.has_topic))
+                .saturating_add(MOVES_MS * u64::from(self.options.has_topic))
             && !waits_for_records
         {
             violations.push(format!("a tenant has no samples for {gap_ms} ms"));
