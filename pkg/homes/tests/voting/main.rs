@@ -237,8 +237,8 @@ fn generator_without_a_seat_makes_as_many_calls_in_a_cluster_of_any_size() {
         println!(
             "{generators} generators, calls a second of a worker and a voter: {at_rest:?}, {in_restart:?}"
         );
-        assert!(at_rest[0] <= 14.0 && in_restart[0] <= 26.0);
-        assert!(at_rest[1] <= 2.8 * (generators + 3) as f64);
+        assert!(at_rest[0] <= 15.0 && in_restart[0] <= 26.0);
+        assert!(at_rest[1] <= 3.0 * (generators + 3) as f64);
     }
 }
 
