@@ -140,7 +140,16 @@ impl RowWriter {
         }
     }
 
+    #[inline]
     fn exemplars(&mut self, exemplars: &[Exemplar], times: Times) {
+        // Most series have none, and are spared the call.
+        if !exemplars.is_empty() {
+            self.put_exemplars(exemplars, times);
+        }
+    }
+
+    #[inline(never)]
+    fn put_exemplars(&mut self, exemplars: &[Exemplar], times: Times) {
         for exemplar in exemplars {
             put_varint(&mut self.bytes, EXEMPLAR);
             self.bytes.extend_from_slice(&exemplar.trace_id);
@@ -154,9 +163,10 @@ impl RowWriter {
 
     #[inline]
     fn value(&mut self, value: f64) {
-        let whole = value as u64;
+        // Conversions of signed numbers take fewer instructions. A negative one is above the limit.
+        let whole = (value as i64).cast_unsigned();
         // Bits are compared, because `==` would accept -0.0 and lose its sign.
-        if whole < MAX_WHOLE && (whole as f64).to_bits() == value.to_bits() {
+        if whole < MAX_WHOLE && (whole.cast_signed() as f64).to_bits() == value.to_bits() {
             let token = match whole.checked_sub(self.previous) {
                 Some(difference) => difference << 2 | DIFFERENCE,
                 None => whole << 2 | WHOLE,
