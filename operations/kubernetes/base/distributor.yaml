@@ -69,6 +69,9 @@ spec:
                 fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
             - name: SHUTDOWN_DELAY
               value: 5s
+            # Sets memberlist.installation. Earlier versions would reject that key in the file.
+            - name: SPANMILL_INSTALLATION
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
           envFrom:
             # secret.example.yaml describes its keys.
             - secretRef: {name: spanmill-cluster}
