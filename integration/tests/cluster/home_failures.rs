@@ -159,10 +159,7 @@ fn home_that_reaches_only_the_destination_writes_nothing() -> anyhow::Result<()>
             let home = &cluster.generators[0];
             eventually("the warning", || async {
                 let log = home.log();
-                ensure!(
-                    log.contains("reaches no majority of the voters"),
-                    "{log}"
-                );
+                ensure!(log.contains("reaches no majority of the voters"), "{log}");
                 Ok(())
             })
             .await?;
