@@ -70,7 +70,7 @@ pub(super) struct Status {
     pub(super) reaches_earlier_version: bool,
     /// The ids and incarnations of the generators that answer it.
     pub(super) hears: BTreeMap<NodeId, u64>,
-    /// Those of them that also get its answers, sorted.
+    /// The ids of the generators in `hears` that also get its answers, sorted.
     pub(super) reaches: Vec<NodeId>,
     #[serde(default, skip_serializing_if = "SampleBound::is_empty")]
     pub(super) lost_marks: SampleBound,
