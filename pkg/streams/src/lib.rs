@@ -22,6 +22,6 @@ pub use self::positions::Positions;
 pub use self::reader::{
     Call, Cursor, Generators, Now, Reader, Record, Repetition, Room, StreamStatus,
 };
-pub use self::sharing::{ALL_BROKERS, Peer, Sharing};
+pub use self::sharing::{ALL_BROKERS, COORDINATOR, Claim, Peer, Sharing};
 pub use self::start::{Commit, Log, Progress, Start, StartReason, Unopened};
 pub use self::watermarks::{Reports, Watermark, Watermarks};

@@ -2,6 +2,8 @@
 //!
 //! Each reader probes all leaders, and gossips those that do not answer. If no reader reaches a leader, the hash alone
 //! decides, so that an outage of Kafka moves nothing and its lag has an owner.
+//!
+//! Opening a partition also needs its commit, so readers that reach the group's coordinator come first among these.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,12 +16,19 @@ use crate::reader::{Now, Reader};
 /// The id that stands for all brokers together.
 pub const ALL_BROKERS: i32 = -1;
 
+/// The id that stands for the coordinator of the group, whichever broker that is.
+pub const COORDINATOR: i32 = -2;
+
 /// The time from the first failed call until a reader tells the others. If the broker is at fault, they have noticed
 /// that by then, and take nothing over.
 const PUBLISH_TIME: Duration = Duration::from_secs(5);
 
 /// That time until it gives up its partitions. By then it has heard whether the others reach the broker.
 const GIVE_UP_TIME: Duration = Duration::from_secs(12);
+
+/// The time without a change in gossip after which a reader without the coordinator gives up its open partitions. The
+/// others only call the coordinator once they have taken these, and need up to 15 s to report that they fail, too.
+const HANDOVER_TIME: Duration = Duration::from_secs(30);
 
 /// The time after which a reader tries again to read partitions that it has given up because its fetches failed.
 const RETRY_TIME: Duration = Duration::from_secs(300);
@@ -33,11 +42,24 @@ pub struct Peer {
     pub unreachable: Vec<i32>,
 }
 
+/// How far a reader has got with a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// The partition is not assigned to it.
+    None,
+    /// It waits for the commit.
+    Assigned,
+    /// It has loaded the commit, so it can read without the coordinator.
+    Loaded,
+}
+
 /// One reader's view of all readers and brokers.
 #[derive(Debug)]
 pub struct Sharing {
     node: Arc<str>,
     peers: Vec<Peer>,
+    /// The time of their last change.
+    peers_since: Duration,
     contacts: BTreeMap<i32, Contact>,
     has_changed: bool,
 }
@@ -77,6 +99,7 @@ impl Sharing {
         Self {
             node,
             peers: Vec::new(),
+            peers_since: Duration::ZERO,
             contacts: BTreeMap::new(),
             has_changed: false,
         }
@@ -132,6 +155,7 @@ impl Sharing {
         if before.stage >= Stage::Published {
             match broker {
                 ALL_BROKERS => tracing::info!("Kafka's brokers answer again"),
+                COORDINATOR => tracing::info!("the coordinator of the Kafka group answers again"),
                 _ => tracing::info!(broker, "a Kafka broker answers again"),
             }
         }
@@ -145,30 +169,37 @@ impl Sharing {
     /// Forgets the brokers that lead no partition.
     pub fn retain_leaders(&mut self, is_leader: impl Fn(i32) -> bool) {
         self.contacts
-            .retain(|broker, _| *broker == ALL_BROKERS || is_leader(*broker));
+            .retain(|broker, _| *broker < 0 || is_leader(*broker));
     }
 
     /// Takes the current readers, this one included. Returns whether partitions may have other owners now.
     pub fn update(&mut self, peers: Vec<Peer>, now: Now) -> bool {
-        let mut leaders = self
-            .contacts
-            .keys()
-            .filter(|it| **it != ALL_BROKERS)
-            .peekable();
+        if peers != self.peers {
+            (self.peers_since, self.has_changed) = (now.elapsed, true);
+        }
+        let mut leaders = self.contacts.keys().filter(|it| **it >= 0).peekable();
         // Then producers have no trouble, even if this reader cannot list the topics.
         let do_all_leaders_answer =
             leaders.peek().is_some() && leaders.all(|it| !self.is_failing(*it));
         let failing = self.contacts.iter_mut();
         for (broker, contact) in failing.filter(|(_, it)| it.stage != Stage::Reachable) {
-            let stage = match now.elapsed.saturating_sub(contact.failing_since) {
-                time if time >= GIVE_UP_TIME => Stage::GivenUp,
-                time if time >= PUBLISH_TIME => Stage::Published,
+            let give_up = match *broker {
+                COORDINATOR => contact.failing_since.max(self.peers_since) + HANDOVER_TIME,
+                _ => contact.failing_since + GIVE_UP_TIME,
+            };
+            let stage = match now.elapsed {
+                time if time >= give_up => Stage::GivenUp,
+                time if time >= contact.failing_since + PUBLISH_TIME => Stage::Published,
                 _ => Stage::Failing,
             };
             if stage >= Stage::Published && contact.stage < Stage::Published {
                 match *broker {
                     ALL_BROKERS => tracing::info!(
                         "no Kafka broker answers, so nodes that reach them take over this node's partitions"
+                    ),
+                    COORDINATOR => tracing::info!(
+                        "the commits of the Kafka group cannot be loaded, so nodes that get them take over this \
+                         node's partitions"
                     ),
                     _ => tracing::info!(
                         broker,
@@ -179,16 +210,17 @@ impl Sharing {
             }
             self.has_changed |= std::mem::replace(&mut contact.stage, stage) != stage;
             let mut others = peers.iter().filter(|peer| peer.id != self.node);
-            if !contact.is_unreadable
+            // Producers do not need the coordinator.
+            if *broker != COORDINATOR
+                && !contact.is_unreadable
                 && !do_all_leaders_answer
                 && !others.any(|peer| peer.reaches(*broker))
             {
                 contact.down = Some(now);
             }
         }
-        let has_changed = std::mem::take(&mut self.has_changed) || peers != self.peers;
         self.peers = peers;
-        has_changed
+        std::mem::take(&mut self.has_changed)
     }
 
     /// Returns the brokers for [`Peer::unreachable`].
@@ -204,27 +236,35 @@ impl Sharing {
         contact.is_some_and(|it| it.stage != Stage::Reachable && !it.is_unreadable)
     }
 
-    /// Returns the reader of a partition. `is_own` says whether this reader has it now.
+    /// Returns the reader of a partition. `claim` is that of this reader.
     pub fn owner(
         &self,
         topic: &str,
         partition: i32,
         leader: Option<i32>,
-        is_own: bool,
+        claim: Claim,
     ) -> Option<&Arc<str>> {
         let leader = leader.unwrap_or(ALL_BROKERS);
-        let limit = if is_own {
-            Stage::GivenUp
-        } else {
-            Stage::Failing
+        let limit = match claim {
+            Claim::None => Stage::Failing,
+            Claim::Assigned | Claim::Loaded => Stage::GivenUp,
         };
         let is_able = |peer: &&Peer| match peer.id == self.node {
             true => self.stage(leader).max(self.stage(ALL_BROKERS)) < limit,
             false => peer.reaches(leader),
         };
+        let is_loaded = |peer: &&Peer| peer.id == self.node && claim == Claim::Loaded;
+        let can_open = |peer: &&Peer| match peer.id == self.node {
+            true if is_loaded(peer) => self.stage(COORDINATOR) < Stage::GivenUp,
+            true => self.stage(COORDINATOR) < Stage::Published,
+            false => !peer.unreachable.contains(&COORDINATOR),
+        };
+        // If no reader can open the partition, it stays where it is open.
+        let readiness = |peer: &&Peer| (can_open(peer), can_open(peer) || is_loaded(peer));
         // All versions in a cluster must agree on this hash.
         let seed = xxh3_64_with_seed(topic.as_bytes(), partition as u64);
-        let weight = |peer: &&Peer| (is_able(peer), xxh3_64_with_seed(peer.id.as_bytes(), seed));
+        let hash = |peer: &&Peer| xxh3_64_with_seed(peer.id.as_bytes(), seed);
+        let weight = |peer: &&Peer| (is_able(peer), readiness(peer), hash(peer));
         self.peers.iter().max_by_key(weight).map(|peer| &peer.id)
     }
 
@@ -238,6 +278,13 @@ impl Sharing {
 mod tests {
     use super::*;
 
+    fn at(seconds: u64) -> Now {
+        Now {
+            elapsed: Duration::from_secs(seconds),
+            unix_ms: seconds as i64 * 1_000,
+        }
+    }
+
     /// Returns the owners of 1,000 partitions whose leader is the broker 1.
     fn owners(unreachable: &[&[i32]]) -> Vec<String> {
         let peers = (1..).zip(unreachable).map(|(number, brokers)| Peer {
@@ -248,7 +295,11 @@ mod tests {
             peers: peers.collect(),
             ..Sharing::new("observer".into())
         };
-        let owner = |number| sharing.owner("spans", number, Some(1), false).unwrap();
+        let owner = |number| {
+            sharing
+                .owner("spans", number, Some(1), Claim::None)
+                .unwrap()
+        };
         (0..1_000).map(|number| owner(number).to_string()).collect()
     }
 
@@ -262,10 +313,6 @@ mod tests {
 
     #[test]
     fn partitions_that_return_do_not_end_the_pause_after_stuck_fetches() {
-        let at = |seconds| Now {
-            elapsed: Duration::from_secs(seconds),
-            unix_ms: seconds as i64 * 1_000,
-        };
         let mut sharing = Sharing::new("node".into());
         for (seconds, is_stuck, want) in [
             (0, Some(true), &[][..]),
@@ -289,5 +336,42 @@ mod tests {
         assert_eq!(owners(&[&[], &[], &[ALL_BROKERS]]), two);
         assert_eq!(owners(&[&[], &[], &[2]]), three);
         assert_eq!(owners(&[&[1], &[1], &[ALL_BROKERS]]), three);
+        assert_eq!(owners(&[&[], &[], &[COORDINATOR]]), two);
+        assert_eq!(owners(&[&[COORDINATOR], &[COORDINATOR], &[1]]), two);
+    }
+
+    #[test]
+    fn without_the_coordinator_open_partitions_move_only_to_a_reader_that_has_not_failed_to_open_them()
+     {
+        let mut sharing = Sharing::new("node-1".into());
+        let share = owners(&[&[], &[]])
+            .into_iter()
+            .filter(|it| it == "node-1")
+            .count();
+        // The partitions that it keeps if it has loaded their commits, and if it has not.
+        for (seconds, does_other_fail, want) in [
+            (0, false, [share, share]),
+            (5, false, [share, 0]),
+            (6, false, [share, 0]),
+            (20, false, [share, 0]),
+            (21, true, [1_000, share]),
+            (100, true, [1_000, share]),
+            (101, false, [share, 0]),
+            (131, false, [0, 0]),
+        ] {
+            sharing.note_failure(COORDINATOR, at(seconds));
+            let other = Vec::from_iter(does_other_fail.then_some(COORDINATOR));
+            let peers = [("node-1", sharing.unreachable()), ("node-2", other)];
+            let peers = peers.map(|(id, unreachable)| Peer {
+                id: id.into(),
+                unreachable,
+            });
+            sharing.update(peers.into(), at(seconds));
+            let kept = [Claim::Loaded, Claim::Assigned].map(|claim| {
+                let owners = (0..1_000).filter_map(|it| sharing.owner("spans", it, Some(1), claim));
+                owners.filter(|owner| **owner == sharing.node).count()
+            });
+            assert_eq!(kept, want, "after {seconds} s");
+        }
     }
 }

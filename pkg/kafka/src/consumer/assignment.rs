@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::error::RDKafkaErrorCode;
-use streams::{ALL_BROKERS, Commit, Log, Now, Start, StreamId, Unopened};
+use streams::{ALL_BROKERS, COORDINATOR, Claim, Commit, Log, Now, Start, StreamId, Unopened};
 
 use super::Consumer;
 use super::brokers::{Address, Brokers, Listing, Topic};
@@ -149,11 +149,14 @@ impl Consumer {
         if let Some(listing) = listed {
             self.discovery.apply(listing);
         }
-        // A node that gets no commits cannot open anything. But giving up open partitions would stop them, too.
-        let is_open = |partition: &Partition| matches!(partition.stage, Stage::Open(_));
+        if self.offsets.loading.problem.is_some() {
+            self.sharing.note_failure(COORDINATOR, now);
+        } else {
+            self.sharing
+                .note_answer(COORDINATOR, &mut self.intake.reader, now);
+        }
         let has_failed = self.discovery.listing.problem.is_some()
-            || self.discovery.brokers.is_none() && self.discovery.connecting.problem.is_some()
-            || self.offsets.loading.problem.is_some() && !self.partitions.values().any(is_open);
+            || self.discovery.brokers.is_none() && self.discovery.connecting.problem.is_some();
         if has_failed || self.discovery.is_unusable {
             self.sharing.note_failure(ALL_BROKERS, now);
             if self.discovery.problems().any(|it| it.cause == Cause::Login) {
@@ -247,9 +250,13 @@ impl Consumer {
         let (mut own, mut moves) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
         for (id, topic, log, leader) in self.discovery.streams() {
             let known = self.partitions.get(&id).or(self.empty.sleeping.get(&id));
-            let had_it = known.is_some_and(|known| known.log == log);
-            let owner = self.sharing.owner(topic, id.partition, leader, had_it);
-            let has_it = owner == Some(&self.process.node);
+            let claim = match known.filter(|it| it.log == log).map(|it| &it.stage) {
+                None => Claim::None,
+                Some(Stage::AwaitsCommit) => Claim::Assigned,
+                Some(_) => Claim::Loaded,
+            };
+            let owner = self.sharing.owner(topic, id.partition, leader, claim);
+            let (had_it, has_it) = (claim != Claim::None, owner == Some(&self.process.node));
             if has_it {
                 own.insert(id, (Arc::clone(topic), log, leader));
             }
@@ -263,6 +270,9 @@ impl Consumer {
                 }
                 (true, false) if is_cut_off => {
                     "this node cannot reach their leader, and another one can"
+                }
+                (true, false) if self.sharing.is_failing(COORDINATOR) => {
+                    "this node cannot load the commits of the group"
                 }
                 (true, false) => "another reader comes first for them now",
                 _ => continue,

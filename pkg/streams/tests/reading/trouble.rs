@@ -23,6 +23,8 @@ enum Trouble {
     Outage,
     CutOffReader,
     FailingFetches,
+    /// One reader is cut off, and another one cannot reach the coordinator of the group.
+    NoCoordinator,
     ReplacedLog,
     /// A replaced log after fast or slow clocks, or with readers that start one by one.
     ReplacedLogAndMore,
@@ -36,6 +38,7 @@ enum Bug {
     WritesSpoiledSamples,
     FollowsOnlyGossip,
     FollowsOnlyQuestions,
+    FollowsOnlyLeaders,
     IgnoresTheTimeOfTenants,
     IgnoresOrigins,
 }
@@ -58,12 +61,19 @@ fn run(trouble: Trouble, seed: u64, bug: Option<Bug>) -> Result<(), String> {
             }
             (seconds * 1_000 + 70_000, seconds * 1_000 + 70_000)
         }
-        Trouble::CutOffReader | Trouble::FailingFetches => {
+        Trouble::CutOffReader | Trouble::FailingFetches | Trouble::NoCoordinator => {
             let (reader, all) = (random.random_range(0..READERS), random.random_bool(0.5));
+            if trouble == Trouble::NoCoordinator {
+                let other = (reader + random.random_range(1..READERS)) % READERS;
+                cluster.readers[other].reaches_coordinator = false;
+                cluster.run(random.random_range(0..60));
+            }
             cluster.readers[reader].cut_from = 0..if all { LEADERS } else { 1 };
             cluster.readers[reader].gets_ends = trouble == Trouble::FailingFetches;
             cluster.run(120);
-            cluster.readers[reader].cut_from = 0..0;
+            for reader in &mut cluster.readers {
+                (reader.cut_from, reader.reaches_coordinator) = (0..0, true);
+            }
             (0, 30_000)
         }
         Trouble::ReplacedLog | Trouble::ReplacedLogAndMore => {
@@ -153,6 +163,11 @@ fn other_readers_take_over_from_one_whose_fetches_fail() {
 }
 
 #[test]
+fn other_readers_take_over_from_one_that_cannot_load_commits() {
+    check(Trouble::NoCoordinator);
+}
+
+#[test]
 fn wrong_clocks_and_late_readers_change_no_count_in_another_log() {
     check(Trouble::ReplacedLogAndMore);
     // Partitions move on before their first reader has replaced the copied commits.
@@ -175,6 +190,7 @@ fn each_mechanism_is_needed() {
             Bug::FollowsOnlyQuestions,
             "is late",
         ),
+        (Trouble::NoCoordinator, Bug::FollowsOnlyLeaders, "is late"),
         (Trouble::ReplacedLog, Bug::IgnoresTheTimeOfTenants, "lost"),
         (Trouble::ReplacedLog, Bug::IgnoresOrigins, "twice"),
         (Trouble::ReplacedLog, Bug::IgnoresOrigins, "lost"),

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::TenantId;
 use spanmill_streams::{
-    Cursor, EventClock, Generators, Log, Now, Origin, Peer, Position, Positions, Reader, Record,
-    Repetition, Reports, Request, Response, Sharing, Unopened,
+    COORDINATOR, Claim, Cursor, EventClock, Generators, Log, Now, Origin, Peer, Position,
+    Positions, Reader, Record, Repetition, Reports, Request, Response, Sharing, Unopened,
 };
 
 use super::kafka::{Kafka, LEADERS, PARTITIONS, TENANTS, TOPIC};
@@ -40,6 +40,9 @@ pub(super) struct Process {
     pub(super) connects_ms: i64,
     /// Whether those leaders still answer questions, so that only fetches fail.
     pub(super) gets_ends: bool,
+    /// Whether it can load and store commits, and otherwise the time of its first attempt to load one.
+    pub(super) reaches_coordinator: bool,
+    loading_ms: Option<i64>,
     id: Arc<str>,
     reader: Reader,
     sharing: Sharing,
@@ -260,6 +263,8 @@ impl Process {
             cut_from: 0..0,
             connects_ms: 0,
             gets_ends: false,
+            reaches_coordinator: true,
+            loading_ms: None,
             reader,
             sharing: Sharing::new(Arc::clone(&id)),
             started: None,
@@ -270,6 +275,16 @@ impl Process {
     }
 
     fn probe(&mut self, kafka: &Kafka, bug: Option<Bug>, now: Now) {
+        if self.reaches_coordinator {
+            self.loading_ms = None;
+            self.sharing.note_answer(COORDINATOR, &mut self.reader, now);
+        } else if self
+            .loading_ms
+            .is_some_and(|it| now.unix_ms >= it + TIMEOUT_MS)
+            && bug != Some(Bug::FollowsOnlyLeaders)
+        {
+            self.sharing.note_failure(COORDINATOR, now);
+        }
         for (leader, answered_ms) in (0..).zip(&mut self.answered_ms) {
             let is_cut = self.cut_from.contains(&leader);
             if !kafka.is_down && now.unix_ms >= self.connects_ms && (!is_cut || self.gets_ends) {
@@ -296,10 +311,13 @@ impl Process {
         let (started_ms, first_log) = *self.started.get_or_insert((now.unix_ms, log));
         for number in 0..PARTITIONS {
             let (stream, leader) = (log.stream(number as i32), number as i32 % LEADERS);
-            let is_open = self.open.contains_key(&number);
+            let claim = match self.open.contains_key(&number) {
+                true => Claim::Loaded,
+                false => Claim::None,
+            };
             let is_own = self
                 .sharing
-                .owner(TOPIC, stream.partition, Some(leader), is_open)
+                .owner(TOPIC, stream.partition, Some(leader), claim)
                 == Some(&self.id);
             for (_, gone) in self
                 .open
@@ -322,7 +340,14 @@ impl Process {
                 if !self.cut_from.contains(&leader) {
                     partition.fetched_ms = now.unix_ms;
                     partition.read(number, kafka, &mut self.reader, now);
+                    if self.reaches_coordinator && now.unix_ms % 1_000 == 0 {
+                        partition.commit(number, kafka, &self.reader);
+                    }
                 }
+                continue;
+            }
+            if !self.reaches_coordinator {
+                self.loading_ms.get_or_insert(now.unix_ms);
                 continue;
             }
             let commits: Vec<_> = (0..PARTITIONS).filter_map(|it| kafka.commit(it)).collect();
@@ -356,7 +381,7 @@ impl Process {
 }
 
 impl Partition {
-    fn read(&mut self, number: usize, kafka: &mut Kafka, reader: &mut Reader, now: Now) {
+    fn read(&mut self, number: usize, kafka: &Kafka, reader: &mut Reader, now: Now) {
         let (stream, (log, first)) = (self.log.stream(number as i32), &kafka.logs[number]);
         if std::mem::replace(&mut self.pass, reader.repetition(stream)) != self.pass {
             self.next[1] = self.pass.map_or(0, |pass| pass.start.offset);
@@ -385,9 +410,10 @@ impl Partition {
                 *next += 1;
             }
         }
-        if now.unix_ms % 1_000 != 0 {
-            return;
-        }
+    }
+
+    fn commit(&self, number: usize, kafka: &mut Kafka, reader: &Reader) {
+        let stream = self.log.stream(number as i32);
         let position = reader.status(stream).unwrap().commit;
         let commit = self
             .log
