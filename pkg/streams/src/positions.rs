@@ -26,6 +26,8 @@ pub struct Positions {
     streams: BTreeMap<StreamId, Entry>,
     /// The time of the last [`note_progress`](Self::note_progress) that had an effect.
     noted_ms: i64,
+    /// Whether they were imported, and [`expire`](Self::expire) has not run since.
+    is_imported: bool,
 }
 
 #[derive(Debug, Default)]
@@ -97,6 +99,7 @@ impl Positions {
         Self {
             streams: streams.into_iter().map(entry).collect(),
             noted_ms: 0,
+            is_imported: true,
         }
     }
 
@@ -189,7 +192,15 @@ impl Positions {
     }
 
     /// Forgets positions whose records are so old that readers skip them. A commit is not enough: it can go back.
+    ///
+    /// Imported positions stay for ten more minutes. After a long stop, only they can tell a reader without commits
+    /// that its topic is not new.
     pub fn expire(&mut self, now_ms: i64) {
+        if std::mem::take(&mut self.is_imported) {
+            for Entry { saved, .. } in self.streams.values_mut() {
+                saved.expires_ms = saved.expires_ms.max(now_ms.saturating_add(MARGIN_MS));
+            }
+        }
         self.streams
             .retain(|_, entry| entry.saved.expires_ms > now_ms);
     }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use api::problems::{ProblemKind, State};
 use overrides::{Processor, Processors, QueryMetricConfig};
+use streams::Reader;
 
-use self::world::{World, stream};
+use self::world::{START_MS, World, stream};
 
 /// The pause of a partition that yields nothing.
 const FAILED: i64 = i64::MAX;
@@ -199,6 +200,25 @@ async fn delay_ends_at_max_backlog_and_counters_continue() {
         (435.0..=440.0).contains(&calls.last().unwrap().1),
         "{calls:?}"
     );
+}
+
+#[tokio::test]
+async fn reader_without_commits_learns_the_counted_time_after_a_stop_beyond_max_backlog() {
+    let mut world = World::after(30, |_| ()).await;
+    world.stop().await;
+    world.run(7_200).await;
+    world.start_generator();
+    world.reader = Some(Reader::new("reader", world.max_backlog, 64 << 10));
+    // Collections, which expire positions, precede each question.
+    for (seconds, is_known) in [(60, true), (600, false)] {
+        world.run(seconds).await;
+        assert!(world.reader.as_mut().unwrap().ask_progress().is_none());
+        world.run(1).await;
+        let progress = world.reader.as_mut().unwrap().ask_progress().unwrap();
+        let is_before_stop = |time_ms| (START_MS..=START_MS + 30_000).contains(&time_ms);
+        let mut times = progress.times.iter();
+        assert_eq!(times.any(|it| is_before_stop(it.time_ms)), is_known);
+    }
 }
 
 #[tokio::test]

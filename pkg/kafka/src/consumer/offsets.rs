@@ -1,6 +1,6 @@
 //! Polls the ends of partitions, which also tests the connections to their leaders, and commits safe positions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +38,8 @@ type Commits = BTreeMap<Address, Commit>;
 pub(super) struct Offsets {
     /// The call for the commits of new partitions, whose ids it returns with them.
     pub(super) loading: Errand<(Vec<StreamId>, Commits)>,
+    /// The new topics whose earlier records a warning has named.
+    pub(super) cut_topics: BTreeSet<Arc<str>>,
     leaders: BTreeMap<i32, Leader>,
     committing: Errand<Commits>,
     queued: Commits,
@@ -204,44 +206,46 @@ impl Consumer {
         // Each partition adds a millisecond, so that thousands of idle ones take little CPU.
         let interval =
             END_INTERVAL + Duration::from_millis(self.partitions.len().min(2_000) as u64);
-        for (broker, address) in probes {
-            let leader = self.offsets.leaders.entry(*broker).or_default();
+        for (broker, address) in probes.clone() {
+            let leader = self.offsets.leaders.entry(broker).or_default();
             if !leader.asking.is_due(interval, now) {
                 continue;
             }
-            let is_led = |partition: &Partition| partition.leader == Some(*broker);
+            let is_led = |partition: &Partition| partition.leader == Some(broker);
             let is_needed =
                 self.partitions.values().any(is_led) || self.empty.sleeping.values().any(is_led);
             if !is_needed && !leader.asking.is_due(PROBE_INTERVAL, now) {
                 continue;
             }
-            let has_sleeping = now.elapsed >= leader.asked_for_sleeping + SLEEPING_INTERVAL;
-            if has_sleeping {
-                leader.asked_for_sleeping = now.elapsed;
-            }
-            let sleeping = self.empty.sleeping.iter().take_while(|_| has_sleeping);
-            let led = self
-                .partitions
-                .iter()
-                .chain(sleeping)
-                .filter(|(_, it)| is_led(it));
-            let mut questions: Vec<_> = led
-                .filter_map(|(id, it)| self.question(*id, it, now))
-                .collect();
+            let mut questions = self.questions(broker, now);
             if questions.is_empty() {
                 questions.push(Question {
-                    address: address.clone(),
+                    address,
                     of: None,
                     had: Position::default(),
                     time: None,
                 });
             }
-            let (broker, brokers) = (*broker, Arc::clone(brokers));
+            let brokers = Arc::clone(brokers);
             let leader = self.offsets.leaders.entry(broker).or_default();
             leader.asking.start(&self.tasks, now, move || {
                 Ok((now.unix_ms, ask(&brokers, broker, questions, now.unix_ms)?))
             });
         }
+    }
+
+    /// Returns the next questions about the partitions of a leader.
+    fn questions(&mut self, broker: i32, now: Now) -> Vec<Question> {
+        let leader = self.offsets.leaders.entry(broker).or_default();
+        let has_sleeping = now.elapsed >= leader.asked_for_sleeping + SLEEPING_INTERVAL;
+        if has_sleeping {
+            leader.asked_for_sleeping = now.elapsed;
+        }
+        let sleeping = self.empty.sleeping.iter().take_while(|_| has_sleeping);
+        let all = self.partitions.iter().chain(sleeping);
+        all.filter(|(_, it)| it.leader == Some(broker))
+            .filter_map(|(id, it)| self.question(*id, it, now))
+            .collect()
     }
 
     fn question(&self, id: StreamId, partition: &Partition, now: Now) -> Option<Question> {
@@ -348,4 +352,115 @@ fn ask(
             })
         });
     Ok(answers.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use distributor::{Distributor, DistributorConfig, DistributorMetrics, Limits};
+    use model::{Clock, Push, PushError, PushOutcome, PushSpans, TenantId};
+    use overrides::{Overrides, TenantConfig};
+    use server::{MemoryBudget, Tenancy};
+    use streams::{Generators, Log, Origin};
+
+    use super::*;
+    use crate::consumer::Dependencies;
+    use crate::{KafkaConfig, KafkaMetrics};
+
+    #[derive(Clone)]
+    struct NoGenerators;
+
+    impl PushSpans for NoGenerators {
+        async fn push(&self, _: Push) -> Result<PushOutcome, PushError> {
+            Ok(PushOutcome::default())
+        }
+    }
+
+    impl Generators for NoGenerators {
+        fn all(&self) -> Vec<Arc<str>> {
+            Vec::new()
+        }
+
+        fn first_of(&self, _: &TenantId) -> Option<Arc<str>> {
+            None
+        }
+    }
+
+    /// Returns a consumer without any client, so no fetch watches its empty partitions.
+    fn unconnected_consumer() -> Consumer {
+        let mut registry = telemetry::new_metrics_registry();
+        let limits = Limits::new(
+            Overrides::fixed(TenantConfig::default()),
+            MemoryBudget::unlimited(),
+            &DistributorConfig::default(),
+        );
+        let metrics = DistributorMetrics::register(&mut registry);
+        Consumer::new(Dependencies {
+            config: KafkaConfig::default(),
+            multitenancy_enabled: false,
+            memory_limit: 1 << 30,
+            node: "node".into(),
+            readers: Box::new(|_| Vec::new()),
+            generators: Box::new(NoGenerators),
+            call: Box::new(|_, _| Box::pin(std::future::pending())),
+            state_of: Arc::new(|_| api::accounts::TenantState::Active),
+            distributor: Distributor::new(Tenancy::default(), NoGenerators, metrics, limits),
+            clock: Clock::manual(0),
+            started_ms: 0,
+            metrics: KafkaMetrics::register(&mut registry),
+            status: Default::default(),
+            runtime: tokio::runtime::Handle::current(),
+        })
+    }
+
+    #[tokio::test]
+    async fn a_first_record_that_the_waiting_fetch_misses_is_found_within_a_minute() {
+        let (mut consumer, log) = (unconnected_consumer(), Log::new("spans", 1, None));
+        for number in 0..2 {
+            let partition = Partition {
+                topic: "spans".into(),
+                log,
+                leader: Some(1),
+                stage: Stage::Open(Start {
+                    reason: StartReason::NewTopic,
+                    origin: Origin::default(),
+                }),
+                assigned_ms: 0,
+                committed: None,
+            };
+            consumer
+                .empty
+                .sleeping
+                .insert(log.stream(number), partition);
+        }
+        let mut asked = [Vec::new(), Vec::new()];
+        for second in 0..=122 {
+            let now = Now {
+                elapsed: Duration::from_secs(second),
+                unix_ms: second as i64 * 1_000,
+            };
+            for question in consumer.questions(1, now) {
+                let number = question.address.1 as usize;
+                asked[number].push(second);
+                // Partition 1 gets its first record after the first check.
+                let offset = i64::from(number == 1 && second > 60);
+                let end = End {
+                    position: Position { epoch: 0, offset },
+                    as_of_ms: now.unix_ms,
+                };
+                let found = None;
+                consumer.apply_bounds(
+                    &Bounds {
+                        question,
+                        end,
+                        found,
+                    },
+                    now,
+                );
+            }
+        }
+        assert_eq!(asked, [vec![60, 120], vec![60, 120, 121, 122]]);
+        assert!(consumer.empty.sleeping.keys().eq([&log.stream(0)]));
+        let track = consumer.main.track(log.stream(1)).unwrap();
+        assert_eq!((track.next.offset, track.is_behind()), (0, true));
+    }
 }

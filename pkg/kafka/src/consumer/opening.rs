@@ -32,6 +32,20 @@ impl Consumer {
         let Some((first, bookmark)) = start.first(partition.committed.as_ref(), found) else {
             return;
         };
+        // A deleted group looks the same once the positions of all tenants have expired or are lost.
+        if start.reason == StartReason::NewTopic
+            && start.origin.since_ms > 0
+            && first.offset > 0
+            && self.offsets.cut_topics.insert(Arc::clone(&partition.topic))
+        {
+            tracing::warn!(
+                topic = &*partition.topic,
+                since_ms = start.origin.since_ms,
+                "the group has no commits for a Kafka topic that already has records, and initial_offset is \
+                 latest, so these do not count; that is expected at the first start, but if the group was deleted, \
+                 its unread records are missing"
+            );
+        }
         let first = self.intake.reader.open(id, first, bookmark);
         self.intake.reader.set_origin(id, start.origin);
         self.main.insert(id, &partition.topic, first);

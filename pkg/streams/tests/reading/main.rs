@@ -313,6 +313,29 @@ fn record_from_the_future_hides_no_record_of_a_new_topic() {
 }
 
 #[test]
+fn positions_that_expire_during_a_stop_still_tell_a_reader_where_to_continue() {
+    const MINUTE_MS: i64 = 60_000;
+    let times = |positions: &mut Positions, minute: i64| {
+        let mut progress = Vec::new();
+        positions.expire(minute * MINUTE_MS);
+        positions.add_progress(&mut progress);
+        Vec::from_iter(progress.iter().map(|it| it.time_ms))
+    };
+    let mut running = Positions::default();
+    let push = push_of(1, Origin::default(), &[(MINUTE_MS, MINUTE_MS)]);
+    running.advance(&push, &push.batches, i64::MAX, 50 * MINUTE_MS);
+    let mut restored = Positions::import(&running.export());
+    assert_eq!(
+        [60, 61].map(|minute| times(&mut running, minute)),
+        [vec![MINUTE_MS], vec![]]
+    );
+    assert_eq!(
+        [600, 609, 610].map(|minute| times(&mut restored, minute)),
+        [vec![MINUTE_MS], vec![MINUTE_MS], vec![]]
+    );
+}
+
+#[test]
 fn stored_positions_and_bookmarks_of_all_versions_are_read_whole() {
     let kept = |name| {
         Format::new(env!("CARGO_MANIFEST_DIR"), name)
