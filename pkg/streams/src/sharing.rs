@@ -33,6 +33,9 @@ const HANDOVER_TIME: Duration = Duration::from_secs(30);
 /// The time after which a reader tries again to read partitions that it has given up because its fetches failed.
 const RETRY_TIME: Duration = Duration::from_secs(300);
 
+/// The time without a stuck fetch that ends this pause early, for a reader that has partitions of the broker.
+const RECOVERY_TIME: Duration = Duration::from_secs(30);
+
 /// A reader, as gossip describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
@@ -76,6 +79,8 @@ struct Contact {
     is_refused: bool,
     /// Whether the broker answers questions, and only fetches fail. That is no outage, but others should take over.
     is_unreadable: bool,
+    /// Since when this reader has had partitions of the broker, and no stuck fetch.
+    fetching_since: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,7 +123,11 @@ impl Sharing {
     /// partitions. Questions do not test fetches, so a reader that has given its partitions up retries after a pause.
     pub fn note_fetches(&mut self, broker: i32, is_stuck: Option<bool>, now: Now) {
         let contact = self.contacts.entry(broker).or_default();
-        let is_pausing = contact.is_unreadable && now.elapsed < contact.failing_since + RETRY_TIME;
+        let since = contact.fetching_since.unwrap_or(now.elapsed);
+        contact.fetching_since = (is_stuck == Some(false)).then_some(since);
+        let is_pausing = contact.is_unreadable
+            && now.elapsed < contact.failing_since + RETRY_TIME
+            && now.elapsed < since + RECOVERY_TIME;
         // Partitions that return because the others fail too are not stuck yet. Without the pause, this reader would
         // look healthy and take all of them, and they would circulate.
         let is_unreadable = match is_stuck {
@@ -312,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_that_return_do_not_end_the_pause_after_stuck_fetches() {
+    fn partitions_that_return_end_the_pause_after_stuck_fetches_only_if_they_stay_readable() {
         let mut sharing = Sharing::new("node".into());
         for (seconds, is_stuck, want) in [
             (0, Some(true), &[][..]),
@@ -321,7 +330,16 @@ mod tests {
             (10, Some(true), &[]),
             (30, None, &[1]),
             (31, Some(false), &[1]),
+            (40, Some(true), &[1]),
+            (50, None, &[1]),
+            (309, Some(false), &[1]),
             (311, Some(false), &[]),
+            // The broker recovers while all readers pause.
+            (400, Some(true), &[]),
+            (420, Some(true), &[1]),
+            (421, Some(false), &[1]),
+            (450, Some(false), &[1]),
+            (451, Some(false), &[]),
         ] {
             sharing.note_fetches(1, is_stuck, at(seconds));
             sharing.update(Vec::new(), at(seconds));
