@@ -9,9 +9,10 @@
 
 mod uninvolved_generator;
 
-use std::time::Duration;
+use std::fs;
+use std::time::{Duration, UNIX_EPOCH};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use spanmill_integration::http::{client, text_of};
 use spanmill_integration::traces::{Traces, post};
 use spanmill_integration::{ClusterConfig, Network, Node, Target, eventually};
@@ -28,6 +29,31 @@ async fn get(node: &Node, path: &str) -> anyhow::Result<Value> {
 
 fn count(response: &Value) -> u64 {
     response["series"][0]["value"].as_u64().unwrap_or(0)
+}
+
+/// Makes a node forget a generator that has been killed.
+async fn forget(node: &Node, id: &str) -> anyhow::Result<()> {
+    node.wait_until_dead(id).await?;
+    let request = client().post(node.admin("/ring/forget"));
+    let request = request.header("Content-Type", "application/json");
+    text_of(request.body(json!({"id": id}).to_string())).await?;
+    Ok(())
+}
+
+/// Waits until a query without `partial=true` has this count and this message.
+async fn expect(node: &Node, path: &str, spans: u64, message: Option<&str>) -> anyhow::Result<()> {
+    eventually(path, || async {
+        let response = get(node, path).await?;
+        let status = message.map(|_| "PARTIAL");
+        anyhow::ensure!(
+            count(&response) == spans
+                && response["message"].as_str() == message
+                && response["status"].as_str() == status,
+            "{response}"
+        );
+        Ok(())
+    })
+    .await
 }
 
 #[test]
@@ -140,5 +166,25 @@ async fn check_queries(mut network: Network) -> anyhow::Result<()> {
     );
     let rest = count(&response);
     assert!(0 < rest && rest < TRACES, "{response}");
-    Ok(())
+
+    let lost = Some("spans of this time can be missing, because the disk of g2 is gone");
+    forget(querier, "g2").await?;
+    expect(querier, COUNT, rest, lost).await?;
+    expect(g1, COUNT, rest, lost).await?;
+    let start = UNIX_EPOCH.elapsed()?.as_secs() + 1;
+    let later = COUNT.replace("since=5m", &format!("start={start}&end={}", start + 60));
+    expect(querier, &later, 0, None).await?;
+
+    g2.begin()?;
+    g2.ready().await?;
+    expect(querier, COUNT, TRACES, None).await?;
+
+    // The id returns, but its spans do not.
+    g2.stop().await?;
+    fs::remove_dir_all(g2.directory().join("data"))?;
+    g2.begin()?;
+    g2.ready().await?;
+    expect(querier, COUNT, rest, lost).await?;
+    // This node has never heard of the old disk. The generators that it asks have.
+    expect(g2, COUNT, rest, lost).await
 }

@@ -353,6 +353,14 @@ async fn check_cluster(mut network: Network) -> anyhow::Result<()> {
     text_of(client().post(g3.admin("/generator/prepare-downscale"))).await?;
     g3.stop().await?;
     assert!(find_all().await? > 0.0);
+
+    // An empty disk ends the wait for the removed generator, as ten minutes would. It had copied all its spans.
+    fs::remove_dir_all(g3.directory().join("data"))?;
+    g3.begin()?;
+    g3.ready().await?;
+    d1.wait_for_generators(3).await?;
+    assert_eq!(count(d1.api(COUNT), "acme").await?, (60, true));
+
     g2.kill().await?;
     for node in [&g1, &d1] {
         // The crashed generator could have had more spans in its log.

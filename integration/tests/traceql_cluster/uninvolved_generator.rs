@@ -11,7 +11,7 @@ use spanmill_integration::traces::{Traces, post};
 use spanmill_integration::{ClusterConfig, Network, Node, Target, eventually, grpc_calls};
 use tokio::process::Command;
 
-use super::{COUNT, TRACES, count};
+use super::{COUNT, TRACES, count, forget};
 
 const CONFIG: &str = "
 multitenancy_enabled: true
@@ -164,6 +164,19 @@ fn frozen_or_stopped_generator_affects_only_its_own_tenants() -> anyhow::Result<
             eventually("the stop of g3", || check_affected(node, "g3 is stopped")).await?;
             check_unaffected(node).await?;
         }
+
+        g3.begin()?;
+        g3.ready().await?;
+        g2.wait_for_generators(3).await?;
+        g3.kill().await?;
+        forget(g2, "g3").await?;
+        eventually("the loss of g3", || async {
+            let response = get(g2.api(COUNT), "resident").await?;
+            ensure!(response["status"] == "PARTIAL", "{response}");
+            Ok(())
+        })
+        .await?;
+        check_unaffected(g2).await?;
         for node in [d1, g2, g1] {
             node.stop().await?;
         }

@@ -38,7 +38,9 @@ use telemetry::Expected as _;
 
 pub use self::error::QueryError;
 pub use self::grpc::generator_service::GENERATOR_QUERIES;
-pub use self::other_generators::{GeneratorResponse, OtherGenerators, StoppedGenerator};
+pub use self::other_generators::{
+    FormerGenerator, GeneratorResponse, OtherGenerators, StoppedGenerator,
+};
 pub use self::parameters::check_graph;
 pub use self::trace_routes::parse_trace_id;
 

@@ -313,9 +313,12 @@ impl SpanQueries {
         };
         for tenant in tenants {
             let (bounds, is_disk_only) = (question.bounds(), question.is_disk_only());
+            // A generator can return or be forgotten during the reads, so this is checked before and after them.
+            self.add_former_generators(&mut answer.coverage, tenant, &question);
             let here = self.read_here::<Q>(&answer.plan, bounds, tenant, is_disk_only);
             let elsewhere = self.read_elsewhere(tenant, &question, &mut answer.problems);
             let (here, mut reads) = tokio::try_join!(here, elsewhere)?;
+            self.add_former_generators(&mut answer.coverage, tenant, &question);
             reads.insert(0, here);
             if !is_disk_only {
                 // This cannot run beside the other reads: only their responses show which blocks are counted
@@ -345,15 +348,10 @@ impl SpanQueries {
         let Some(cluster) = &self.0.cluster else {
             return Ok(Vec::new());
         };
-        let storage = self.0.block_storage.as_ref();
-        let has_copies = storage.is_some_and(|storage| storage.retention(tenant).is_some());
         for stopped in cluster.stopped(tenant) {
-            // Only a generator that is removed copies its last spans to object storage.
-            if !(stopped.is_removed && has_copies) {
-                problems.push(format!(
-                    "{} is stopped, so spans on its disk are missing",
-                    stopped.id
-                ));
+            if !self.has_copied_all(tenant, stopped.is_removed) {
+                let id = stopped.id;
+                problems.push(format!("{id} is stopped, so spans on its disk are missing"));
             }
         }
         let request = NodeQuestion {
@@ -441,10 +439,12 @@ impl SpanQueries {
         let Read {
             part,
             problems,
-            coverage,
+            mut coverage,
             searched,
             ..
         } = read.await?;
+        // The caller may have started after a generator was gone.
+        self.add_former_generators(&mut coverage, &tenant, question);
         let answer = Answer {
             plan,
             part,

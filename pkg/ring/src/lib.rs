@@ -24,5 +24,5 @@ pub use metrics::RingMetrics;
 pub use node_file::{Node, NodeFileError};
 pub use peers::Isolation;
 pub use protocol_versions::ProtocolVersions;
-pub use ring::{ForgetError, Identity, Ring, StartRingError};
+pub use ring::{ForgetError, FormerGenerator, Identity, Ring, StartRingError};
 pub use ring_view::{RingView, shares};

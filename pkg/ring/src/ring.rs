@@ -17,6 +17,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use self::diagnostics::SettingsComparison;
+pub use self::former_generators::FormerGenerator;
+use self::former_generators::KnownGenerators;
 use self::reports::Reports;
 use self::summary::{common_protocol, common_ranking, desired_generators};
 use crate::advertised_address::{self, with_grpc_address};
@@ -33,6 +35,7 @@ use crate::ring_view::RingView;
 use crate::time;
 
 mod diagnostics;
+mod former_generators;
 mod reports;
 mod summary;
 
@@ -80,6 +83,7 @@ pub(crate) struct Shared {
     view: RingView,
     members: ArcSwap<Vec<MemberStatus>>,
     stopped: ArcSwap<Vec<StoppedGenerator>>,
+    known_generators: Mutex<KnownGenerators>,
     forgotten: ArcSwap<BTreeMap<String, u64>>,
     own: Mutex<OwnState>,
     pub(crate) peers: Mutex<Peers>,
@@ -184,6 +188,7 @@ impl Ring {
             view: RingView::default(),
             members: ArcSwap::default(),
             stopped: ArcSwap::default(),
+            known_generators: Mutex::default(),
             forgotten: ArcSwap::default(),
             own: Mutex::new(OwnState {
                 lifecycler: Lifecycler::new(identity.role, now),
@@ -426,7 +431,6 @@ impl Shared {
         } = membership;
         let (list, assignments) = self.apply_reports(&mut members);
         self.forgotten.store(Arc::new(forgotten));
-        self.stopped.store(Arc::new(stopped));
         self.record_duplicate(duplicate, now);
         self.log_incompatible(&members);
         self.compare_settings(&members, now);
@@ -439,7 +443,12 @@ impl Shared {
         self.metrics.protocol(common_protocol(&members));
         self.own.lock().lifecycler.review_quarantine(&list, now);
         let ranking = common_ranking(&members);
+        // The lock covers all three lists, so that a query finds a generator that moves between them.
+        let mut known = self.known_generators.lock();
+        known.update(&members, &stopped, self.clock.unix_nanos());
+        self.stopped.store(Arc::new(stopped));
         self.members.store(Arc::new(members));
+        drop(known);
         let old = self.view.placement();
         let assignments = assignments.filter(|it| it != old.assignments());
         if old.members() != list || old.ranking() != ranking {

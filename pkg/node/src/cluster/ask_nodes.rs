@@ -10,7 +10,7 @@ use model::TenantId;
 use node_client::CallError;
 use placement::Member;
 use query_api::span_queries::NodeQuestion;
-use query_api::{GeneratorResponse, OtherGenerators, StoppedGenerator};
+use query_api::{FormerGenerator, GeneratorResponse, OtherGenerators, StoppedGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -194,6 +194,16 @@ impl OtherGenerators for Cluster {
             is_removed: generator.is_removed,
         });
         stopped.collect()
+    }
+
+    fn former(&self, tenant: &TenantId, since_ns: u64) -> Vec<FormerGenerator> {
+        let former = self.directory.former_with_spans(tenant, since_ns);
+        let former = former.iter().map(|generator| FormerGenerator {
+            id: generator.last.id.to_string(),
+            is_removed: generator.last.is_removed,
+            alive_until_ns: generator.alive_until_ns,
+        });
+        former.collect()
     }
 
     fn ask<'a>(

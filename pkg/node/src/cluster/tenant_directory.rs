@@ -16,7 +16,7 @@ use generator::{Generator, shard_settings};
 use model::TenantId;
 use overrides::Overrides;
 use parking_lot::{Mutex, RwLock};
-use ring::{MemberStatus, Ring, StoppedGenerator};
+use ring::{FormerGenerator, MemberStatus, Ring, StoppedGenerator};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -204,15 +204,29 @@ impl TenantDirectory {
     /// Returns the stopped generators that may have spans of a tenant. Their last announcement is complete.
     pub(super) fn stopped_with_spans(&self, tenant: &TenantId) -> Vec<StoppedGenerator> {
         let mut stopped = Vec::clone(&self.0.ring.stopped_generators());
-        stopped.retain(|generator| {
-            may_have(&generator.announcement, DataKind::Spans, tenant)
-                || self.0.needs_bucket_of(&generator.announcement)
-        });
+        stopped.retain(|generator| self.0.misses_spans_of(generator, tenant));
         stopped
+    }
+
+    /// Returns the former generators that were alive at `since_ns` or later, and had announced spans of a tenant.
+    pub(super) fn former_with_spans(
+        &self,
+        tenant: &TenantId,
+        since_ns: u64,
+    ) -> Vec<FormerGenerator> {
+        let mut former = self.0.ring.former_generators(since_ns);
+        former.retain(|generator| self.0.misses_spans_of(&generator.last, tenant));
+        former
     }
 }
 
 impl Shared {
+    /// Returns whether this node may miss spans of a tenant without a generator.
+    fn misses_spans_of(&self, generator: &StoppedGenerator, tenant: &TenantId) -> bool {
+        may_have(&generator.announcement, DataKind::Spans, tenant)
+            || self.needs_bucket_of(&generator.announcement)
+    }
+
     /// Returns whether a generator must read its blocks in object storage for this node. Its filter covers only its disk.
     fn needs_bucket_of(&self, announcement: &str) -> bool {
         !self.has_bucket && has_bucket(announcement)

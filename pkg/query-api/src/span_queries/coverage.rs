@@ -1,11 +1,15 @@
 //! The gaps in the spans that a query has read. Unlike a node that does not respond, they are permanent, so a retry
 //! would not help.
 
+use std::slice;
+use std::time::Duration;
+
+use model::TenantId;
 use serde::{Deserialize, Serialize};
 use span_store::{Gap, GapReason, Snapshot};
 use traceql::ResultSet;
 
-use super::Answer;
+use super::{Answer, SpanQueries};
 use crate::error::QueryError;
 use crate::questions::{MetricsQuestion, Question, Times};
 
@@ -77,6 +81,43 @@ impl Coverage {
         let until_ns = deletions.map(|loss| loss.until_ns).max()?;
         // A time range does not include its start.
         Some(until_ns.min(self.oldest_ns.saturating_sub(1)))
+    }
+}
+
+impl SpanQueries {
+    /// Returns whether this node finds all of a tenant's spans from an absent generator in object storage. Only a
+    /// generator that is removed copies its last spans there.
+    pub(super) fn has_copied_all(&self, tenant: &TenantId, is_removed: bool) -> bool {
+        let storage = self.0.block_storage.as_ref();
+        is_removed && storage.is_some_and(|storage| storage.retention(tenant).is_some())
+    }
+
+    /// Adds a loss if a generator is gone with spans that a question could have found.
+    pub(super) fn add_former_generators(
+        &self,
+        coverage: &mut Coverage,
+        tenant: &TenantId,
+        question: &impl Question,
+    ) {
+        let Some(cluster) = &self.0.cluster else {
+            return;
+        };
+        let (from_ns, _) =
+            self.period_of_losses(tenant, question.bounds(), question.is_disk_only());
+        let oldest = Duration::from_nanos(self.now_ns())
+            .saturating_sub(self.retention(slice::from_ref(tenant)));
+        let mut former = cluster.former(tenant, from_ns.max(oldest.as_nanos() as u64));
+        former.retain(|generator| !self.has_copied_all(tenant, generator.is_removed));
+        // The last one covers the times of all others, and keeps the message short.
+        let last = former.into_iter().max_by_key(|it| it.alive_until_ns);
+        coverage.losses.extend(last.map(|generator| Loss {
+            problem: format!(
+                "spans of this time can be missing, because the disk of {} is gone",
+                generator.id
+            ),
+            until_ns: generator.alive_until_ns,
+            is_deletion: false,
+        }));
     }
 }
 

@@ -101,12 +101,7 @@ impl SpanQueries {
         read.origin = self.origin();
         read.searched = searched;
         if let Some(spans) = self.0.store.as_ref().and_then(|store| store.tenant(tenant)) {
-            // The caller of a disk-only question can search object storage for the whole time range.
-            let period = if is_disk_only {
-                bounds
-            } else {
-                self.period(tenant, bounds)
-            };
+            let period = self.period_of_losses(tenant, bounds, is_disk_only);
             read.coverage.add_gaps(&spans.gaps(), period);
         }
         Ok(read)
@@ -145,6 +140,21 @@ impl SpanQueries {
         let mut read = self.read::<Q>(plan, spans, bounds, tenant).await?;
         read.problems.extend(problem);
         Ok(read)
+    }
+
+    /// Returns the times in which lost spans make an answer incomplete.
+    pub(super) fn period_of_losses(
+        &self,
+        tenant: &TenantId,
+        bounds: (u64, u64),
+        is_disk_only: bool,
+    ) -> (u64, u64) {
+        // The caller of a disk-only question can search object storage for the whole time range.
+        if is_disk_only {
+            bounds
+        } else {
+            self.period(tenant, bounds)
+        }
     }
 
     /// Returns the times for which object storage is read. Editors send many requests without a start, so

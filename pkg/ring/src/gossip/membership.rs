@@ -50,6 +50,10 @@ pub struct MemberStatus {
 pub struct StoppedGenerator {
     /// Its id.
     pub id: Arc<str>,
+    /// Its last incarnation.
+    pub incarnation: u64,
+    /// The seed of its tokens, which is stored in its data directory.
+    pub token_seed: u64,
     /// Whether it has left for good, after copying its spans to object storage.
     pub is_removed: bool,
     /// Its last [announcement](MemberStatus::announcement).
@@ -133,16 +137,21 @@ impl Membership {
                 is_earlier: id < own,
             });
         let mut members: BTreeMap<_, (IncarnationId, AdvertisedState)> = BTreeMap::new();
-        let mut stopped: BTreeMap<_, (u64, bool, Arc<str>)> = BTreeMap::new();
+        let mut stopped: BTreeMap<_, StoppedGenerator> = BTreeMap::new();
         for (id, state) in latest.into_values() {
-            if state.has_left && state.member.role.generates() {
-                let last = stopped.entry(id.node.clone()).or_default();
-                *last = (
-                    id.incarnation,
-                    state.is_removed,
-                    Arc::clone(&state.announcement),
-                )
-                    .max(last.clone());
+            let is_later = |known: &StoppedGenerator| known.incarnation < id.incarnation;
+            if state.has_left
+                && state.member.role.generates()
+                && stopped.get(&id.node).is_none_or(is_later)
+            {
+                let generator = StoppedGenerator {
+                    id: id.node.clone(),
+                    incarnation: id.incarnation,
+                    token_seed: state.member.token_seed,
+                    is_removed: state.is_removed,
+                    announcement: Arc::clone(&state.announcement),
+                };
+                stopped.insert(id.node.clone(), generator);
             }
             let until = forgotten.get(&*id.node);
             let is_forgotten = until.is_some_and(|until| id.incarnation <= *until);
@@ -161,12 +170,6 @@ impl Membership {
             }
         }
         stopped.retain(|id, _| !members.contains_key(id));
-        let stopped = stopped.into_iter();
-        let stopped = stopped.map(|(id, (_, is_removed, announcement))| StoppedGenerator {
-            id,
-            is_removed,
-            announcement,
-        });
         let members = members.into_values().map(|(id, state)| {
             let mut member = state.member;
             member.is_alive = is_alive(&id);
@@ -188,7 +191,7 @@ impl Membership {
         Self {
             members: members.collect(),
             duplicate,
-            stopped: stopped.collect(),
+            stopped: stopped.into_values().collect(),
             forgotten: forgotten.clone(),
         }
     }

@@ -4,7 +4,7 @@ use super::*;
 use crate::config::MemberlistConfig;
 use crate::gossip::seed_nodes::ResolvedSeeds;
 
-fn generator(state: MemberState, load: f64) -> MemberStatus {
+pub(super) fn generator(state: MemberState, load: f64) -> MemberStatus {
     MemberStatus {
         member: Member {
             id: "g".into(),
