@@ -174,6 +174,10 @@ async fn check_queries(mut network: Network) -> anyhow::Result<()> {
     let start = UNIX_EPOCH.elapsed()?.as_secs() + 1;
     let later = COUNT.replace("since=5m", &format!("start={start}&end={}", start + 60));
     expect(querier, &later, 0, None).await?;
+    // The disk has never had spans of that age.
+    let start = start - 3 * 3_600;
+    let earlier = COUNT.replace("since=5m", &format!("start={start}&end={}", start + 60));
+    expect(querier, &earlier, 0, None).await?;
 
     g2.begin()?;
     g2.ready().await?;

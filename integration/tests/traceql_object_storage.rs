@@ -359,7 +359,12 @@ async fn check_cluster(mut network: Network) -> anyhow::Result<()> {
     g3.begin()?;
     g3.ready().await?;
     d1.wait_for_generators(3).await?;
-    assert_eq!(count(d1.api(COUNT), "acme").await?, (60, true));
+    eventually("a complete result", || async {
+        let result = count(d1.api(COUNT), "acme").await?;
+        ensure!(result == (60, true), "{result:?}");
+        Ok(())
+    })
+    .await?;
 
     g2.kill().await?;
     for node in [&g1, &d1] {

@@ -161,7 +161,11 @@ async fn a_restart_reads_new_partitions_and_accounts_for_each_skipped_record() -
         Ok(())
     })
     .await?;
-    ensure!(spanmill.log().contains("topic that already has records"));
+    ensure!(
+        spanmill
+            .log()
+            .contains("topic that has already had records")
+    );
     let stopped = spanmill.stop_for_now().await?;
 
     producer.send_all(traffic.void_calls("a", 3, NOW)).await?;

@@ -41,7 +41,7 @@ impl Consumer {
             tracing::warn!(
                 topic = &*partition.topic,
                 since_ms = start.origin.since_ms,
-                "the group has no commits for a Kafka topic that already has records, and initial_offset is \
+                "the group has no commits for a Kafka topic that has already had records, and initial_offset is \
                  latest, so these do not count; that is expected at the first start, but if the group was deleted, \
                  its unread records are missing"
             );

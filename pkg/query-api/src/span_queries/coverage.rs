@@ -102,12 +102,17 @@ impl SpanQueries {
         let Some(cluster) = &self.0.cluster else {
             return;
         };
-        let (from_ns, _) =
+        let (from_ns, until_ns) =
             self.period_of_losses(tenant, question.bounds(), question.is_disk_only());
         let oldest = Duration::from_nanos(self.now_ns())
             .saturating_sub(self.retention(slice::from_ref(tenant)));
         let mut former = cluster.former(tenant, from_ns.max(oldest.as_nanos() as u64));
-        former.retain(|generator| !self.has_copied_all(tenant, generator.is_removed));
+        // Its disk had only the latest spans. Earlier ones are in object storage, or had expired.
+        let on_disk_ns = self.retention_on_disk(tenant).as_nanos() as u64;
+        former.retain(|generator| {
+            until_ns >= generator.alive_until_ns.saturating_sub(on_disk_ns)
+                && !self.has_copied_all(tenant, generator.is_removed)
+        });
         // The last one covers the times of all others, and keeps the message short.
         let last = former.into_iter().max_by_key(|it| it.alive_until_ns);
         coverage.losses.extend(last.map(|generator| Loss {

@@ -139,8 +139,11 @@ impl Membership {
         let mut members: BTreeMap<_, (IncarnationId, AdvertisedState)> = BTreeMap::new();
         let mut stopped: BTreeMap<_, StoppedGenerator> = BTreeMap::new();
         for (id, state) in latest.into_values() {
+            let until = forgotten.get(&*id.node);
+            let is_forgotten = until.is_some_and(|until| id.incarnation <= *until);
             let is_later = |known: &StoppedGenerator| known.incarnation < id.incarnation;
             if state.has_left
+                && !is_forgotten
                 && state.member.role.generates()
                 && stopped.get(&id.node).is_none_or(is_later)
             {
@@ -153,8 +156,6 @@ impl Membership {
                 };
                 stopped.insert(id.node.clone(), generator);
             }
-            let until = forgotten.get(&*id.node);
-            let is_forgotten = until.is_some_and(|until| id.incarnation <= *until);
             if state.has_left || (is_forgotten && !is_alive(&id)) {
                 continue;
             }

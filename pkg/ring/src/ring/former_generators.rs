@@ -74,6 +74,10 @@ impl KnownGenerators {
     }
 
     fn record(&mut self, last: StoppedGenerator, is_alive: bool, now_ns: u64) {
+        // The seed can arrive after the other keys. Without it, the generator would seem to change its disk.
+        if last.token_seed == 0 {
+            return;
+        }
         let key = (Arc::clone(&last.id), last.token_seed);
         let before = self.0.get(&key).map(|known| &known.generator);
         let alive_until_ns = match before.filter(|_| !is_alive) {
@@ -178,6 +182,7 @@ mod tests {
                 &[alive, Alive(2, 7), Removed(1, 7)],
                 Some((1, false)),
             ),
+            ("seed arrives late", &[Alive(1, 0), alive], None),
             ("distributor", &[Distributor, Nothing], None),
         ] {
             let mut known = KnownGenerators::default();

@@ -160,6 +160,15 @@ fn generator_that_has_left_is_listed_as_stopped_until_it_returns() {
 }
 
 #[test]
+fn stopped_generator_can_be_forgotten_but_not_for_a_later_stop() {
+    let (own, stopped) = (incarnation("a", 1, 1), incarnation("b", 2, 2));
+    let mut cluster = Cluster::new(&own, &[&stopped], &[]);
+    cluster.nodes[1].1.has_left = true;
+    assert_eq!(cluster.take(&[("b", 2)]).stopped.len(), 0);
+    assert_eq!(cluster.take(&[("b", 1)]).stopped.len(), 1);
+}
+
+#[test]
 fn removal_does_not_hide_the_stop_of_a_later_generator_with_that_id() {
     let own = incarnation("a", 1, 1);
     let (removed, later) = (incarnation("b", 1, 3), incarnation("b", 2, 2));
