@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
 
 use encoding::{Fields, put_bytes, put_signed, put_varint};
+use registry::LaneKey;
 use registry::binary_format::{BlockReader, BlockWriter, RestoreError};
 
 use super::label_writing::NAMELESS_QUEUE;
@@ -14,6 +15,7 @@ use super::learned_targets::{LearnedTargets, Target};
 use super::node_names::{Bound, Naming, NodeNames, UNUSED_MS};
 use super::parent_history::ParentHistories;
 use crate::service_graphs::OTHER_NODE;
+use crate::service_graphs::pair::edge::Connection;
 use crate::service_graphs::rules::EdgeRules;
 
 /// The kind of the file, in its first record.
@@ -51,12 +53,15 @@ pub(crate) struct Knowledge {
     servers: NodeNames,
     /// The callers and callees that `peer_attributes` name. They have a set of their own, so that a flood of queues
     /// leaves room for them.
-    peers: NodeNames,
+    pub(crate) peers: NodeNames,
     /// The names in series of messages and virtual nodes that existed before the bound applied. Each gets a place with
     /// its first call, even beyond the bound. Some are services: an edge does not say which of its sides has no spans.
     exempt: NodeNames,
     /// When the home last showed that it bounds no names, in milliseconds since the Unix epoch.
     pub(crate) suspended_ms: Option<i64>,
+    /// The key of the settings by which queues, databases and peers were last renamed. `None` until the rules of
+    /// relabelling change.
+    pub(crate) renamed_by: Option<LaneKey>,
     pub(crate) parents: ParentHistories,
 }
 
@@ -74,6 +79,7 @@ impl Knowledge {
 
     /// Does the periodic work. Call it before spans expire, so that they profit from all earlier calls.
     pub(crate) fn maintain(&mut self, rules: &EdgeRules, now_ms: i64) {
+        self.follow_relabelling(rules);
         self.targets.maintain(now_ms - rules.wait_ms, now_ms);
         self.external_nodes.maintain(now_ms);
         self.queues_and_databases.maintain(now_ms);
@@ -150,11 +156,25 @@ impl Knowledge {
         }
     }
 
-    /// Takes the places from all queues, databases and peers, and exempts their names from the bound.
-    pub(crate) fn free_places(&mut self) {
-        for names in [&mut self.queues_and_databases, &mut self.peers] {
-            self.exempt.adopt(names, Bound::NONE);
-            names.clear();
+    /// Moves the places of queues, databases and peers to the names that changed rules of relabelling give them.
+    ///
+    /// A push with the earlier rules can still be in progress. It moves the places back, and the next push corrects that.
+    pub(crate) fn follow_relabelling(&mut self, rules: &EdgeRules) {
+        use Connection::{Database, FromQueue, ToQueue, VirtualClient, VirtualServer};
+        if self.renamed_by.is_none_or(|key| key == rules.settings_key) {
+            return;
+        }
+        self.renamed_by = Some(rules.settings_key);
+        for (names, connections) in [
+            (
+                &mut self.queues_and_databases,
+                &[Database, ToQueue, FromQueue][..],
+            ),
+            (&mut self.peers, &[VirtualServer, VirtualClient]),
+        ] {
+            let gone = names.rename(|name, examples| rules.new_name(name, examples, connections));
+            // Otherwise a later change could bring them back beyond the bound.
+            self.exempt.remove(&gone);
         }
     }
 

@@ -177,7 +177,15 @@ impl ServiceGraphs {
 }
 
 impl EdgeRules {
-    pub(crate) fn write_labels(&self, edge: &EdgeLabels, labels: &mut LabelSetBuf) {
+    fn write_labels(&self, edge: &EdgeLabels, labels: &mut LabelSetBuf) {
+        self.write_original_labels(edge, labels);
+        if let Some(relabelling) = &self.labelling.relabelling {
+            relabelling.apply(None, labels);
+        }
+    }
+
+    /// Writes the labels that an edge has before relabelling.
+    pub(super) fn write_original_labels(&self, edge: &EdgeLabels, labels: &mut LabelSetBuf) {
         let of = |side: &'_ Option<SharedLabels>, name: &str| -> String {
             side.as_ref()
                 .map_or_else(String::new, |side| side.get(name).to_owned())
@@ -232,9 +240,6 @@ impl EdgeRules {
         }
         if let Some(is_failed) = edge.is_failed {
             writer.text("failed", if is_failed { "true" } else { "false" });
-        }
-        if let Some(relabelling) = &self.labelling.relabelling {
-            relabelling.apply(None, labels);
         }
     }
 

@@ -6,18 +6,22 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use model::LabelSetBuf;
+use model::{LabelSet, LabelSetBuf};
 use overrides::ServiceGraphsConfig;
-use registry::{Baseline, Registry, TableId};
+use registry::{Baseline, LaneKey, Registry, TableId};
 
 use super::label_writing::NAMELESS_CALLER;
-use super::node_names::{Bound, Naming};
+use super::node_names::{Bound, Example, Examples, Naming};
+use crate::labels::LabelWriter;
 use crate::service_graphs::pair::edge::{Connection, EdgeLabels};
 use crate::service_graphs::pair::edge_updates::EdgeUpdates;
 use crate::service_graphs::pair::outcome_recorder::MatchEvent;
 use crate::service_graphs::rules::EdgeRules;
 use crate::service_graphs::store::edge_store::EdgeStore;
 use crate::service_graphs::{NODE_SERVER, PEER};
+
+/// The labels with the name of a node, in the order of its [`Examples`].
+const SIDES: [&str; 2] = ["server", "client"];
 
 impl EdgeRules {
     /// Returns whether the number of queues and databases has a limit.
@@ -32,14 +36,72 @@ impl EdgeRules {
             return name.into();
         }
         let mut labels = LabelSetBuf::new();
-        self.write_labels(edge, &mut labels);
-        let side = match edge.connection.leads_from_node() {
-            true => "client",
-            false => "server",
+        self.write_original_labels(edge, &mut labels);
+        self.relabelled_name(name, labels, side_of(edge.connection))
+            .into()
+    }
+
+    /// Returns the name that relabelling gives a node, which is on one of the [`SIDES`] of an edge with these labels.
+    fn relabelled_name(&self, name: &str, mut labels: LabelSetBuf, side: &str) -> String {
+        let Some(relabelling) = &self.labelling.relabelling else {
+            return name.to_owned();
         };
+        relabelling.apply(None, &mut labels);
         // A rule can have moved the name to another label.
         let exported = labels.finish().get(self.labelling.limits.name(side));
-        exported.map_or(name.into(), |it| it.to_owned().into())
+        exported.unwrap_or(name).to_owned()
+    }
+
+    /// Returns an edge as the example of its node.
+    fn example(&self, edge: &EdgeLabels, name: &str) -> Examples {
+        let mut labels = LabelSetBuf::new();
+        self.write_original_labels(edge, &mut labels);
+        let example = Some(Box::new(Example {
+            name: name.into(),
+            labels: labels.finish().as_bytes().into(),
+        }));
+        match edge.connection.leads_from_node() {
+            true => [None, example],
+            false => [example, None],
+        }
+    }
+
+    /// Returns the name that these rules give a node, which has its `name` from other rules. It keeps that name if one
+    /// example does. Removes the examples that get another name.
+    pub(super) fn new_name(
+        &self,
+        name: &str,
+        examples: &mut Examples,
+        connections: &[Connection],
+    ) -> String {
+        let mut named = Vec::new();
+        for (place, side) in examples.iter_mut().zip(SIDES) {
+            if let Some(example) = place {
+                let mut labels = LabelSetBuf::new();
+                for (label, value) in LabelSet::from_canonical(&example.labels).iter() {
+                    labels.push(label, value);
+                }
+                named.push((self.relabelled_name(&example.name, labels, side), place));
+            }
+        }
+        let kept = named.iter().find(|(new, _)| new == name);
+        let Some((chosen, _)) = kept.or(named.first()) else {
+            // A state or another generator has brought the name, so its edges can only be guessed.
+            let mut guesses = connections.iter().map(|connection| {
+                let (mut labels, side) = (LabelSetBuf::new(), side_of(*connection));
+                let mut writer = LabelWriter::new(&mut labels, self.labelling.limits);
+                writer.text(side, name);
+                writer.text("connection_type", connection.label());
+                self.relabelled_name(name, labels, side)
+            });
+            let changed = guesses.find(|new| new != name);
+            return changed.unwrap_or_else(|| name.to_owned());
+        };
+        let chosen = chosen.clone();
+        for (new, place) in named {
+            place.take_if(|_| new != chosen);
+        }
+        chosen
     }
 }
 
@@ -55,6 +117,8 @@ impl EdgeStore {
     ) {
         // An idle store has no expiries, so each minute begins a period, too.
         let period = (self.period.load(Ordering::Relaxed)).wrapping_add((now_ms / 60_000) as u32);
+        // While settings change, pushes with other rules must not use each other's results.
+        let period = period.wrapping_add(rules.settings_key.low_bits() as u32);
         // Most pushes have only labels that were looked up already, and need no lock.
         let mut knowledge = None;
         for (update, labels) in edges.updates.iter_mut().zip(&mut edges.labels) {
@@ -73,10 +137,22 @@ impl EdgeStore {
             }
             let knowledge = knowledge.get_or_insert_with(|| self.knowledge.lock());
             let naming = known.unwrap_or_else(|| {
-                let naming = match label {
-                    PEER => knowledge.admit_peer(&name, bound, now_ms),
-                    _ => knowledge.admit(&name, side.get(NODE_SERVER), bound, now_ms),
+                knowledge.follow_relabelling(rules);
+                let (naming, names) = match label {
+                    PEER => (
+                        knowledge.admit_peer(&name, bound, now_ms),
+                        &mut knowledge.peers,
+                    ),
+                    _ => (
+                        knowledge.admit(&name, side.get(NODE_SERVER), bound, now_ms),
+                        &mut knowledge.queues_and_databases,
+                    ),
                 };
+                let direction = usize::from(labels.connection.leads_from_node());
+                let node = names.all().get(&*name);
+                if node.is_some_and(|it| matches!(it.examples.get(direction), Some(None))) {
+                    names.add_examples(&name, rules.example(labels, side.get(label)));
+                }
                 side.set_naming(labels.connection, naming, period);
                 naming
             });
@@ -117,9 +193,10 @@ impl EdgeStore {
             .keep_names(&databases, &either_side, now_ms);
     }
 
-    /// Frees all places for the names that new rules of relabelling give. A name that stays gets its place back.
+    /// Notes a change of the rules of relabelling. With their first use, each place moves to the new name of its node.
+    /// That frees the places of the names that the rules join, and no others.
     pub fn free_places(&self) {
-        self.knowledge.lock().free_places();
+        self.knowledge.lock().renamed_by = Some(LaneKey::default());
         self.period.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -155,3 +232,16 @@ impl EdgeStore {
         reached.collect()
     }
 }
+
+/// Returns the label with the name of the node without spans.
+fn side_of(connection: Connection) -> &'static str {
+    let [to, from] = SIDES;
+    if connection.leads_from_node() {
+        from
+    } else {
+        to
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -62,6 +62,20 @@ pub(crate) struct NamedNode {
     pub(crate) caller: u32,
     /// The time of the last call, in milliseconds since the Unix epoch.
     pub(crate) used_ms: i64,
+    /// The first edge to it and the first edge from it on this generator. Only for queues, databases and peers.
+    pub(crate) examples: Examples,
+}
+
+/// An edge to a node and an edge from it.
+pub(crate) type Examples = [Option<Box<Example>>; 2];
+
+/// An edge of a node before relabelling. It shows which name other rules give the node.
+#[derive(Debug)]
+pub(crate) struct Example {
+    /// The name of the node in the span.
+    pub(crate) name: Box<str>,
+    /// The bytes of the edge's label set.
+    pub(crate) labels: Box<[u8]>,
 }
 
 impl Bound {
@@ -124,6 +138,7 @@ impl NodeNames {
             labels: SharedLabels::clone(&labels),
             caller,
             used_ms: now_ms,
+            examples: Examples::default(),
         };
         self.nodes.insert(name.into(), node);
         *self.by_caller.entry(caller).or_default() += 1;
@@ -147,11 +162,44 @@ impl NodeNames {
             }
         }
         self.version = version + u64::from(other.nodes.keys().any(|it| !own.contains_key(it)));
+        for (name, node) in own {
+            self.add_examples(&name, node.examples);
+        }
     }
 
-    /// Frees all names.
-    pub(crate) fn clear(&mut self) {
-        self.retain(|_| false);
+    /// Adds the examples that a node lacks.
+    pub(crate) fn add_examples(&mut self, name: &str, examples: Examples) {
+        if let Some(node) = self.nodes.get_mut(name) {
+            for (own, new) in node.examples.iter_mut().zip(examples) {
+                *own = own.take().or(new);
+            }
+        }
+    }
+
+    /// Gives each node the name that `new_name` returns, and returns the names that are gone. Nodes that get the same
+    /// name share a place, so the set never grows. `new_name` removes the examples that do not have its result.
+    pub(crate) fn rename(
+        &mut self,
+        new_name: impl Fn(&str, &mut Examples) -> String,
+    ) -> Vec<Box<str>> {
+        self.by_caller.clear();
+        let mut names = Vec::new();
+        for (name, mut node) in std::mem::take(&mut self.nodes) {
+            let new_name = new_name(&name, &mut node.examples);
+            self.admit(&new_name, node.caller, Bound::NONE, node.used_ms);
+            self.add_examples(&new_name, node.examples);
+            names.push(name);
+        }
+        names.retain(|name| !self.nodes.contains_key(name));
+        names
+    }
+
+    /// Frees names.
+    pub(crate) fn remove(&mut self, names: &[Box<str>]) {
+        for name in names {
+            self.nodes.remove(name);
+        }
+        self.retain(|_| true);
     }
 
     /// Frees the names without recent calls.
@@ -170,7 +218,12 @@ impl NodeNames {
     /// Returns the memory in use, in bytes.
     pub(crate) fn size(&self) -> usize {
         let nodes = self.nodes.iter();
-        let nodes = nodes.map(|(name, node)| name.len() + node.labels.size());
+        let nodes = nodes.map(|(name, node)| {
+            let examples = node.examples.iter().flatten();
+            let examples =
+                examples.map(|it| size_of::<Example>() + it.name.len() + it.labels.len());
+            name.len() + node.labels.size() + examples.sum::<usize>()
+        });
         self.nodes.allocation_size() + self.by_caller.allocation_size() + nodes.sum::<usize>()
     }
 }
