@@ -1,5 +1,7 @@
 //! Status pages about the process itself: readiness, metrics, configuration and version.
 
+mod metrics_page;
+
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -11,10 +13,10 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use node::readiness::{Readiness, Stage};
 use overrides::Overrides;
+use prometheus_client::registry::Registry;
 use ring::Ring;
 use serde::Deserialize;
-use server::gzip;
-use telemetry::{METRICS_CONTENT_TYPE, MetricsRegistry, encode_metrics_with};
+use telemetry::{MetricsRegistry, MetricsText};
 
 use crate::tempo_metric_names::RingMember;
 use crate::tenants::Tenants;
@@ -137,16 +139,14 @@ async fn ready(State(pages): State<Pages>) -> impl IntoResponse {
 }
 
 async fn metrics(State(pages): State<Pages>, headers: HeaderMap) -> Response {
-    // With thousands of tenants, the page has several megabytes.
-    let write = move || {
-        encode_metrics_with(&pages.registry, |text| {
-            if pages.has_tempo_names {
-                let members = RingMember::all(pages.ring.as_ref(), pages.readiness.stage());
-                tempo_metric_names::append(text, &pages.overrides, &members);
-            }
-        })
+    let text = move || match pages.has_tempo_names {
+        true => {
+            let members = RingMember::all(pages.ring.as_ref(), pages.readiness.stage());
+            tempo_metric_names::text(&pages.registry, &pages.overrides, &members)
+        }
+        false => MetricsText::new(&pages.registry, &[], Registry::default()),
     };
-    gzip::text_page(&headers, METRICS_CONTENT_TYPE, write).await
+    metrics_page::respond(&headers, text).await
 }
 
 async fn index(State(pages): State<Pages>) -> Html<String> {

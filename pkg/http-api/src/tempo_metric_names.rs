@@ -4,12 +4,11 @@
 use node::readiness::Stage;
 use overrides::{Overrides, TenantConfig};
 use placement::{MemberState, Role};
-use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use ring::{MemberStatus, Ring};
-use telemetry::{MetricDescription, append_metric_aliases};
+use telemetry::{MetricDescription, MetricsRegistry, MetricsText};
 
 mod mapping;
 
@@ -83,13 +82,13 @@ impl RingMember {
     }
 }
 
-/// Appends all metrics with Tempo's names to the text of spanmill's own metrics.
-pub(crate) fn append(text: &mut String, overrides: &Overrides, members: &[RingMember]) {
-    append_metric_aliases(text, NAMES);
-    // This only fails if a metric's encoder does.
-    if let Err(error) = encode_registry(text, &calculated(overrides, members)) {
-        tracing::error!(%error, "cannot encode the metrics with Tempo's names");
-    }
+/// Returns the text of spanmill's own metrics, followed by all metrics with Tempo's names.
+pub(crate) fn text(
+    registry: &MetricsRegistry,
+    overrides: &Overrides,
+    members: &[RingMember],
+) -> MetricsText {
+    MetricsText::new(registry, NAMES, calculated(overrides, members))
 }
 
 /// Describes all metrics with Tempo's names, for the documentation.

@@ -11,9 +11,9 @@ pub mod store_failures;
 pub use error_chain::error_chain;
 pub use invariant::{Expected, broken_invariant, register_invariant_counter};
 pub use log_throttle::LogThrottle;
-pub use metric_aliases::{AliasKind, AliasLabel, AliasSource, MetricAlias, append_metric_aliases};
+pub use metric_aliases::{AliasKind, AliasLabel, AliasSource, MetricAlias};
 pub use metrics::{
-    METRICS_CONTENT_TYPE, MetricDescription, MetricsRegistry, encode_metrics, encode_metrics_with,
+    METRICS_CONTENT_TYPE, MetricDescription, MetricsRegistry, MetricsText, encode_metrics,
     gauge_value, new_metrics_registry,
 };
 pub use store_failures::StoreFailures;

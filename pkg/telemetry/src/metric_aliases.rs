@@ -9,6 +9,9 @@ use std::fmt::Write;
 use encoding::prometheus_text::SampleLine;
 use indexmap::IndexMap;
 
+/// Stands for the name of the family in [`AliasSamples`], because names are more than half of the text.
+const SHORT_NAME: &str = "_";
+
 /// An additional name for existing metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct MetricAlias {
@@ -53,6 +56,10 @@ pub enum AliasLabel {
     /// A fixed text.
     Text(&'static str),
 }
+
+/// The sample lines of the sources of aliases, by the name of their family.
+#[derive(Debug)]
+pub(crate) struct AliasSamples(HashMap<&'static str, String>);
 
 impl AliasKind {
     /// Returns the name of the type, as in [`crate::MetricDescription`].
@@ -101,17 +108,16 @@ impl MetricAlias {
         text
     }
 
-    fn write(&self, families: &HashMap<&str, &str>, out: &mut String) {
+    /// Appends its OpenMetrics text, unless it has no sample.
+    pub(crate) fn write(&self, samples: &AliasSamples, out: &mut String) {
         let mut values = IndexMap::<String, String>::new();
         for of in self.of {
-            let name = of.family();
-            let family = families.get(name).copied().unwrap_or_default();
-            // Comments such as `# TYPE` are the only lines that do not parse.
+            let family = samples.0.get(of.family()).map_or("", String::as_str);
             for sample in family.lines().flat_map(SampleLine::parse) {
                 let is_meant = of.only.is_none_or(|(label, only)| {
                     sample.label(label).is_some_and(|v| only.contains(&v))
                 });
-                if is_meant && let Some(suffix) = sample.name.strip_prefix(name) {
+                if is_meant && let Some(suffix) = sample.name.strip_prefix(SHORT_NAME) {
                     values
                         .entry(self.series(&sample, suffix))
                         .and_modify(|value| *value = sum(value, sample.value))
@@ -165,25 +171,26 @@ impl AliasSource {
     }
 }
 
-/// Appends aliases to an OpenMetrics text, which must not have its last line `# EOF` yet. An alias
-/// without a sample is left out.
-pub fn append_metric_aliases(text: &mut String, names: &[MetricAlias]) {
-    let mut others = String::new();
-    let families = families(text);
-    for name in names {
-        name.write(&families, &mut others);
+impl AliasSamples {
+    /// Returns a place for the sources of aliases.
+    pub(crate) fn new(aliases: &[MetricAlias]) -> Self {
+        let sources = aliases.iter().flat_map(|alias| alias.of);
+        Self(sources.map(|of| (of.family(), String::new())).collect())
     }
-    text.push_str(&others);
-}
 
-/// Returns the lines of each metric family by name. They can be split at line breaks, because label
-/// values escape them.
-fn families(text: &str) -> HashMap<&str, &str> {
-    let text = text.strip_prefix("# HELP ").unwrap_or(text);
-    let families = text.split("\n# HELP ");
-    families
-        .filter_map(|family| Some((family.split_once(' ')?.0, family.split_once('\n')?.1)))
-        .collect()
+    /// Keeps the samples in the OpenMetrics text of one metric, if it is a source.
+    pub(crate) fn read(&mut self, text: &str) {
+        let help = text.strip_prefix("# HELP ");
+        if let Some((name, _)) = help.and_then(|help| help.split_once(' '))
+            && let Some(kept) = self.0.get_mut(name)
+        {
+            // Label values escape line breaks.
+            for rest in text.lines().filter_map(|line| line.strip_prefix(name)) {
+                kept.extend([SHORT_NAME, rest, "\n"]);
+            }
+            kept.shrink_to_fit();
+        }
+    }
 }
 
 /// Adds two values. Whole numbers stay exact above 2^53, where a float would be rounded.
@@ -222,9 +229,11 @@ a_spans_waiting 7
 ";
 
     fn written(name: MetricAlias) -> Vec<String> {
-        let mut text = TEXT.to_owned();
-        append_metric_aliases(&mut text, &[name]);
-        let added = text.strip_prefix(TEXT).unwrap();
+        let (mut samples, mut added) = (AliasSamples::new(&[name]), String::new());
+        for metric in TEXT.split("# HELP ") {
+            samples.read(&format!("# HELP {metric}"));
+        }
+        name.write(&samples, &mut added);
         added.lines().map(str::to_owned).collect()
     }
 

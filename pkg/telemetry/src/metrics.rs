@@ -2,6 +2,7 @@
 
 use std::fmt::Debug;
 use std::hash::Hash;
+use std::sync::Arc;
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
@@ -9,6 +10,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
+
+use crate::metric_aliases::{AliasSamples, MetricAlias};
 
 /// The media type of [`encode_metrics`].
 pub const METRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -18,7 +21,8 @@ pub const METRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.
 pub struct MetricsRegistry {
     /// The prefix of all names.
     prefix: String,
-    metrics: Registry,
+    /// One for each metric, because only a whole `Registry` can be encoded.
+    metrics: Vec<Arc<Registry>>,
     described: Vec<MetricDescription>,
     below: Vec<MetricsRegistry>,
 }
@@ -34,10 +38,21 @@ pub struct MetricDescription {
     pub help: String,
 }
 
+/// OpenMetrics 1.0 text that is written in pieces, so that the text of all tenants is never in memory at once. The last
+/// line is `# EOF`. No lock is held between two pieces, so a slow reader delays nothing else.
+#[derive(Debug)]
+pub struct MetricsText {
+    metrics: std::vec::IntoIter<Arc<Registry>>,
+    aliases: std::slice::Iter<'static, MetricAlias>,
+    samples: AliasSamples,
+    /// The metrics at the end; `None` after the last piece.
+    further: Option<Registry>,
+}
+
 impl MetricsRegistry {
     fn with_prefix(prefix: String) -> Self {
         Self {
-            metrics: Registry::with_prefix(prefix.clone()),
+            metrics: Vec::new(),
             prefix,
             described: Vec::new(),
             below: Vec::new(),
@@ -89,7 +104,9 @@ impl MetricsRegistry {
             kind,
             help: help.clone(),
         });
-        self.metrics.register(name, help, metric);
+        let mut registry = Registry::with_prefix(self.prefix.clone());
+        registry.register(name, help, metric);
+        self.metrics.push(Arc::new(registry));
     }
 
     /// Adds a registry whose names have a further word in their prefix.
@@ -104,9 +121,58 @@ impl MetricsRegistry {
         self.described.iter().cloned().chain(below).collect()
     }
 
-    fn encode(&self, text: &mut String) -> std::fmt::Result {
-        encode_registry(text, &self.metrics)?;
-        self.below.iter().try_for_each(|below| below.encode(text))
+    fn all(&self) -> Vec<Arc<Registry>> {
+        let below = self.below.iter().flat_map(Self::all);
+        self.metrics.iter().cloned().chain(below).collect()
+    }
+}
+
+impl MetricsText {
+    /// Returns the text of a registry's metrics, then of their `aliases`, then of `further` metrics.
+    pub fn new(
+        registry: &MetricsRegistry,
+        aliases: &'static [MetricAlias],
+        further: Registry,
+    ) -> Self {
+        Self {
+            metrics: registry.all().into_iter(),
+            aliases: aliases.iter(),
+            samples: AliasSamples::new(aliases),
+            further: Some(further),
+        }
+    }
+
+    /// Returns whether all pieces were read.
+    pub fn is_finished(&self) -> bool {
+        self.further.is_none()
+    }
+
+    /// Returns the next whole metrics: at least `bytes` of them, unless the text ends.
+    pub fn next_piece(&mut self, bytes: usize) -> String {
+        let mut text = String::new();
+        while text.len() < bytes && !self.is_finished() {
+            // Fails only if the encoder of a metric does. Then `# EOF` is missing, and scrapers reject the
+            // whole text instead of using a part of it.
+            if let Err(error) = self.write_next(&mut text) {
+                tracing::error!(%error, "cannot encode own metrics");
+                self.further = None;
+            }
+        }
+        text
+    }
+
+    fn write_next(&mut self, text: &mut String) -> std::fmt::Result {
+        if let Some(metric) = self.metrics.next() {
+            let start = text.len();
+            encode_registry(text, &metric)?;
+            self.samples.read(text.get(start..).unwrap_or_default());
+        } else if let Some(alias) = self.aliases.next() {
+            alias.write(&self.samples, text);
+        } else if let Some(further) = self.further.take() {
+            encode_registry(text, &further)?;
+            encode_eof(text)?;
+        }
+        Ok(())
     }
 }
 
@@ -124,22 +190,7 @@ pub fn gauge_value(count: impl TryInto<i64>) -> i64 {
 
 /// Returns all metrics as OpenMetrics 1.0 text. The last line is `# EOF`.
 pub fn encode_metrics(registry: &MetricsRegistry) -> String {
-    encode_metrics_with(registry, |_| ())
-}
-
-/// Returns the text of [`encode_metrics`]. `append` can add further metrics before the last line.
-pub fn encode_metrics_with(registry: &MetricsRegistry, append: impl FnOnce(&mut String)) -> String {
-    let mut text = String::new();
-    // Fails only if the encoder of a metric does. Then `# EOF` is missing, and scrapers reject the
-    // whole text instead of using a part of it.
-    let written = registry.encode(&mut text).and_then(|()| {
-        append(&mut text);
-        encode_eof(&mut text)
-    });
-    if let Err(error) = written {
-        tracing::error!(%error, "cannot encode own metrics");
-    }
-    text
+    MetricsText::new(registry, &[], Registry::default()).next_piece(usize::MAX)
 }
 
 #[cfg(test)]

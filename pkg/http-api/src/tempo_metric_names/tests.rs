@@ -14,8 +14,8 @@ fn reports_ring_members_with_the_states_of_tempo() {
         member(Role::All, "JOINING"),
     ];
     let overrides = Overrides::fixed(TenantConfig::default());
-    let mut text = String::new();
-    append(&mut text, &overrides, &members);
+    let registry = telemetry::new_metrics_registry();
+    let text = text(&registry, &overrides, &members).next_piece(usize::MAX);
     for line in [
         "tempo_ring_members{name=\"metrics-generator\",state=\"Unhealthy\"} 1",
         "tempo_ring_members{name=\"metrics-generator\",state=\"JOINING\"} 1",
