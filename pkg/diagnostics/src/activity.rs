@@ -8,6 +8,7 @@
 mod edge_failures;
 mod last_hour;
 mod namespaces;
+mod queues;
 mod registry_reader;
 mod report;
 mod request_shares;

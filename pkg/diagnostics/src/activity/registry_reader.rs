@@ -10,6 +10,7 @@ use overrides::SpanMetricsConfig;
 use registry::{Baseline, Increase, MetricKind, Registry, Schema, TableId};
 
 use super::edge_failures::{Calls, Edges, Sides, remove_refusals};
+use super::queues::{MESSAGE, find_queues};
 use super::report::{
     ActivityReport, EdgeActivity, EndpointActivity, InstanceActivity, Requests, ServiceActivity,
     ServiceDetail, SpanMetricNames,
@@ -24,7 +25,7 @@ const MAX_EDGES: usize = 10_000;
 /// The most endpoints, and the most instances, of a service.
 const MAX_ENDPOINTS: usize = 1_000;
 /// Stands for the service or the endpoint that an overflow series does not name.
-const OVERFLOW: &str = "(overflow)";
+pub(super) const OVERFLOW: &str = "(overflow)";
 
 /// The positions of the metrics of spans in their schema.
 #[derive(Clone, Copy)]
@@ -107,7 +108,7 @@ fn add_durations(requests: &mut Requests, row: &Increase<'_>, histogram: usize, 
 }
 
 /// Returns the name of a service or an endpoint from its label.
-fn name_in<'a>(row: &Increase<'a>, label: &str) -> &'a str {
+pub(super) fn name_in<'a>(row: &Increase<'a>, label: &str) -> &'a str {
     let missing = if row.is_overflow { OVERFLOW } else { "" };
     row.labels.get(label).unwrap_or(missing)
 }
@@ -140,6 +141,7 @@ pub(super) fn read_report(
         services: HashMap::new(),
         sides: HashMap::new(),
         edges: HashMap::new(),
+        queues: HashSet::new(),
         left_out: 0,
     };
     let mut detail = detail.map(|name| ServiceDetail {
@@ -152,6 +154,8 @@ pub(super) fn read_report(
     }
     if let Some(table) = source.edges {
         reader.read_edges(table);
+        let is_service = |name: &str| reader.services.contains_key(name);
+        reader.queues = find_queues(source, table, &reader.edges, is_service, now_ms);
         remove_refusals(&mut reader.edges, &reader.sides, problems);
     }
     if let (Some(detail), Some(table)) = (&mut detail, source.target_info) {
@@ -220,6 +224,8 @@ struct Reader<'r> {
     services: HashMap<String, ServiceActivity>,
     sides: HashMap<String, Sides>,
     edges: Edges,
+    /// The names in edges of messages that are neither a producer nor a consumer.
+    queues: HashSet<String>,
     left_out: u64,
 }
 
@@ -312,6 +318,8 @@ impl Reader<'_> {
             let is_measured_by_client = match connection_type {
                 "database" => true,
                 "virtual_node" => self.services.contains_key(client),
+                // Only a queue has no durations of its own.
+                MESSAGE => columns.server_seconds.is_some_and(|it| row.sum(it) == 0.0),
                 _ => false,
             };
             let seconds = if is_measured_by_client {
@@ -398,16 +406,24 @@ impl Reader<'_> {
     fn add_systems_without_spans(&mut self) {
         let mut instrumented: HashSet<String> = self.services.keys().cloned().collect();
         for ((client, server), by_type) in &self.edges {
-            if by_type.contains_key("") || by_type.contains_key("messaging_system") {
+            if by_type.contains_key("") {
                 instrumented.extend([client.clone(), server.clone()]);
             } else if by_type.contains_key("database") {
                 instrumented.insert(client.clone());
             }
+            if by_type.contains_key(MESSAGE) {
+                let sides = [client, server].into_iter();
+                instrumented.extend(sides.filter(|it| !self.queues.contains(*it)).cloned());
+            }
         }
+        let mut queues = std::mem::take(&mut self.queues);
+        queues.retain(|name| !instrumented.contains(name));
         let edges = std::mem::take(&mut self.edges);
+        let servers: HashSet<_> = edges.keys().map(|(_, server)| server).collect();
         for ((client, server), by_type) in &edges {
             for (connection_type, Calls { requests, .. }) in by_type {
                 let called = match connection_type.as_str() {
+                    _ if queues.contains(server) => NodeKind::Queue,
                     "database" => NodeKind::Database,
                     _ if instrumented.contains(server) => NodeKind::Service,
                     _ => NodeKind::External,
@@ -428,10 +444,13 @@ impl Reader<'_> {
                         node.has_calls = true;
                         node.kind = match instrumented.contains(client) {
                             true => NodeKind::Service,
+                            false if queues.contains(client) => NodeKind::Queue,
                             false => NodeKind::External,
                         };
                     }
-                    if node.kind == NodeKind::External {
+                    // A message that was sent and received is one request of its queue.
+                    let lacks_producers = node.kind == NodeKind::Queue && !servers.contains(client);
+                    if node.kind == NodeKind::External || lacks_producers {
                         node.requests.merge(requests);
                     }
                 }

@@ -25,6 +25,8 @@ const NOW: u64 = 1_700_000_000 * SECOND;
 const INTERNAL: i32 = 1;
 const SERVER: i32 = 2;
 const CLIENT: i32 = 3;
+const PRODUCER: i32 = 4;
+const CONSUMER: i32 = 5;
 
 struct Tenant {
     instance: Instance,
@@ -183,6 +185,79 @@ fn report_has_the_rates_of_the_last_minute_and_the_last_hour_by_minutes() {
     let detail = report.detail.unwrap();
     assert_eq!(detail.endpoints[0].requests.per_second, 4.0);
     assert!(detail.traces[0].is_error && detail.traces[0].trace_id.len() == 32);
+}
+
+#[test]
+fn queues_are_told_from_their_producers_and_consumers() {
+    let both = [Processor::ServiceGraphs, Processor::SpanMetrics];
+    for (what, processors, has_queue_nodes, observes_absent_side) in [
+        ("defaults", &both[..], false, false),
+        ("all queues are nodes", &both[..], true, false),
+        ("no span metrics", &both[..1], false, false),
+        ("absent sides take 0 s", &both[..1], true, true),
+    ] {
+        let mut config = TenantConfig {
+            processors: processors.iter().copied().collect(),
+            ..TenantConfig::default()
+        };
+        config.service_graphs.enable_messaging_system_nodes = has_queue_nodes;
+        config.service_graphs.observe_absent_side = observes_absent_side;
+        let tenant = Tenant::with_config(ActivityMemory::new(1 << 20), config);
+        let span = |id: u8, parent: u8, kind, queue| Span {
+            trace_id: vec![1; 16],
+            span_id: vec![id; 8],
+            parent_span_id: vec![parent; 8],
+            name: "message".to_owned(),
+            kind,
+            start_time_unix_nano: NOW - SECOND / 10,
+            end_time_unix_nano: NOW,
+            attributes: key_values(&[
+                ("messaging.system", "nats"),
+                ("messaging.destination.name", queue),
+            ]),
+            ..Span::default()
+        };
+        let push = push_of([
+            (
+                "shop",
+                vec![
+                    span(1, 0, PRODUCER, "orders"),
+                    span(2, 0, PRODUCER, "unread"),
+                ],
+            ),
+            ("mail", vec![span(3, 1, CONSUMER, "orders")]),
+            ("audit", vec![span(4, 0, CONSUMER, "events")]),
+        ]);
+        tenant.instance.push(&push).unwrap();
+        let mut want = vec!["events", "orders", "unread"];
+        want.retain(|name| has_queue_nodes || *name != "orders");
+        // In the second report, the edges are idle.
+        for (collections, is_idle) in [(2, false), (12, true)] {
+            for _ in 0..collections {
+                tenant.wait(15);
+                tenant.instance.waiting_spans().expire();
+                tenant.instance.collect(CollectionKind::Periodic);
+            }
+            let report = tenant.instance.activity(None);
+            let names_of = |kind| {
+                let nodes = report.services.iter().filter(|it| it.kind == kind);
+                nodes.map(|it| it.name.as_str()).collect::<Vec<_>>()
+            };
+            assert_eq!(names_of(NodeKind::Queue), want, "{what}");
+            assert_eq!(
+                names_of(NodeKind::Service),
+                ["audit", "mail", "shop"],
+                "{what}"
+            );
+            for name in &want {
+                let requests = &service(&report, name).requests;
+                let messages = (requests.per_second * report.period_seconds).round();
+                assert_eq!(messages, f64::from(!is_idle), "{what}, {name}");
+                let is_timed = requests.durations.quantile(0.5).is_some_and(|it| it > 0.05);
+                assert_eq!(is_timed, !is_idle, "{what}, {name}");
+            }
+        }
+    }
 }
 
 #[test]
