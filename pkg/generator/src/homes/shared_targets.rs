@@ -178,18 +178,18 @@ mod tests {
 
     #[test]
     fn new_rules_of_relabelling_find_room_and_leave_other_names_their_nodes() {
-        let home = start(2);
-        assert_eq!(call(&home, "web", "abc"), "ab");
+        let home = start(3);
+        assert_eq!(call(&home, "web", "abcd"), "abc");
         let rule = serde_json::json!([{
             "source_labels": ["server"],
             "regex": "h2/[b-y]",
             "target_label": "server",
             "replacement": "h2/X",
         }]);
-        let mut config = limited(2);
+        let mut config = limited(3);
         config.service_graphs.relabel_configs = serde_json::from_value(rule).unwrap();
         home.update(&Overrides::fixed(config));
-        assert_eq!(call(&home, "crm", "bcdez"), "Xz");
+        assert_eq!(call(&home, "crm", "bcdez1"), "Xz");
         assert_eq!(call(&home, "mail", "a1"), "a");
     }
 

@@ -171,6 +171,7 @@ proptest! {
                         places.entry(name).or_default().push(call);
                     }
                 }
+                Step::Learn if places.is_empty() => {}
                 Step::Learn => {
                     tenant.store.learn(&tenant.store.learned()[..], tenant.rules()).unwrap();
                 }
