@@ -17,6 +17,7 @@ pub mod problems;
 pub mod query_counters;
 pub mod rule;
 pub mod service_graphs;
+mod shared;
 pub(crate) mod span_filter;
 pub mod span_ledger;
 pub mod span_metrics;
