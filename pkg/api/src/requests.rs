@@ -1,4 +1,4 @@
-//! The definition of a failed span for the verdict, the pages and the commands. The same tables classify a span
+//! The definitions of a request and of a failed span for the verdict, the pages and the commands. The same tables classify a span
 //! during ingest, and make the TraceQL conditions for stored spans.
 
 use std::fmt;
@@ -10,6 +10,9 @@ pub const HTTP_CODE_KEYS: [&str; 2] = ["http.response.status_code", "http.status
 pub const GRPC_CODE_KEYS: [&str; 2] = ["rpc.grpc.status_code", "rpc.response.status_code"];
 /// OpenTracing's tag for a failure, which proxies set instead of a status.
 pub const ERROR_KEY: &str = "error";
+
+/// The TraceQL condition for spans by which work can enter a service.
+pub const REQUESTS: &str = "(kind = server || kind = consumer || (kind != client && kind != producer && nestedSetParent < 0))";
 
 /// The values of `Status.code` in OTLP.
 const STATUS_UNSET: i32 = 0;
@@ -46,8 +49,8 @@ pub enum Response {
     /// A success, or none.
     #[default]
     Other,
-    /// The request became a connection, such as a WebSocket. Its span lasts as long as that.
-    Upgrade,
+    /// The span lasts as long as a connection, such as a WebSocket, or until its queue has a message.
+    Wait,
     /// An error of the server, or the tag `error`.
     ServerError,
     /// A server error that blames a server further down.
@@ -77,6 +80,8 @@ pub struct SpanClass {
     pub response: Response,
     /// See [`Response::is_failure`].
     pub is_failed: bool,
+    /// Whether it has a gRPC code other than `OK`, which the service graph does not read.
+    pub is_grpc: bool,
 }
 
 /// A TraceQL condition, which [`Display`](fmt::Display) writes in parentheses.
@@ -95,7 +100,7 @@ impl Response {
     #[inline]
     pub fn of_http(code: i64) -> Self {
         match code {
-            101 => Self::Upgrade,
+            101 => Self::Wait,
             502..=504 => Self::GatewayError,
             _ if HTTP_REFUSALS.contains(&code) => Self::Refusal,
             _ if HTTP_ERRORS.contains(&code) => Self::ServerError,

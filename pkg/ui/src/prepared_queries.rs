@@ -1,6 +1,6 @@
 //! Prepared TraceQL queries about the services of a tenant, for links and as examples.
 
-use api::requests::Condition;
+use api::requests::{Condition, REQUESTS};
 use api::services::{EdgeSummary, NodeKind, RequestStats, ServicesResponse};
 
 /// The duration of a slow request if a service has no histogram, in seconds.
@@ -88,7 +88,7 @@ fn failed(differs_from_status: bool) -> String {
 /// Finds the slowest of the requests that a service served.
 pub(crate) fn slow_requests_of(service: &str, requests: &RequestStats) -> String {
     format!(
-        "{{ resource.service.name = {} && (kind = server || kind = consumer) && duration > {} }}",
+        "{{ resource.service.name = {} && {REQUESTS} && duration > {} }}",
         quoted(service),
         slow(requests)
     )
@@ -144,19 +144,18 @@ pub fn examples(services: &ServicesResponse) -> Vec<PreparedQuery> {
         PreparedQuery::new("Spans per second by service", DEFAULT),
         PreparedQuery::new(
             "Errors by endpoint",
-            format!("{{ {failed} && kind = server }} | rate() by (resource.service.name, name)"),
+            format!("{{ {failed} && {REQUESTS} }} | rate() by (resource.service.name, name)"),
         ),
         PreparedQuery::new(
             "95th percentile of requests by service",
-            "{ kind = server } | quantile_over_time(duration, .95) by (resource.service.name)",
+            format!(
+                "{{ {REQUESTS} }} | quantile_over_time(duration, .95) by (resource.service.name)"
+            ),
         ),
-        PreparedQuery::new(
-            "Failed requests",
-            format!("{{ kind = server && {failed} }}"),
-        ),
+        PreparedQuery::new("Failed requests", format!("{{ {REQUESTS} && {failed} }}")),
         PreparedQuery::new(
             "What failed requests have in common",
-            format!("{{ kind = server }} | compare({{ {failed} }})"),
+            format!("{{ {REQUESTS} }} | compare({{ {failed} }})"),
         ),
     ];
     if let Some(failing) = most(|requests| requests.errors_per_second) {
@@ -240,6 +239,14 @@ mod tests {
             }
         }
         assert_eq!(attribute("span", "http.route"), "span.http.route");
+    }
+
+    #[test]
+    fn examples_about_requests_include_jobs() {
+        let examples = examples(&shop("export"));
+        let about_requests = examples.iter().filter(|it| it.query.contains("kind"));
+        let include_jobs = about_requests.map(|it| it.query.contains(REQUESTS));
+        assert!(include_jobs.eq([true; 5]), "{examples:?}");
     }
 
     #[test]

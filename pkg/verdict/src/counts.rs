@@ -77,7 +77,7 @@ pub struct Timing {
 
 impl Source {
     /// Returns the service that handled the requests.
-    pub(crate) fn service(&self) -> &str {
+    pub fn service(&self) -> &str {
         match self {
             Self::Spans { service }
             | Self::Requests { service }
@@ -138,6 +138,34 @@ impl Counts {
     pub fn with_unserved_spans(mut self, count: f32) -> Self {
         self.client.count = count;
         self
+    }
+
+    /// Notes how many requests of [`Source::Endpoint`] only waited, so that their durations were left out.
+    #[must_use]
+    pub fn with_waits(mut self, count: f32) -> Self {
+        self.client.count = count;
+        self
+    }
+
+    /// Notes how many failed queries of a database were answers such as 404. This replaces the server's durations,
+    /// which only repeat those of the client.
+    #[must_use]
+    pub fn with_refusals(mut self, count: f32) -> Self {
+        self.server = Timing {
+            count: self.client.count - count,
+            ..Timing::default()
+        };
+        self
+    }
+
+    /// Returns the number of [`with_waits`](Self::with_waits).
+    pub(crate) fn waits(&self) -> f32 {
+        self.client.count
+    }
+
+    /// Returns the number of [`with_refusals`](Self::with_refusals).
+    pub(crate) fn refusals(&self) -> f32 {
+        self.client.count - self.server.count
     }
 
     /// Returns the number of calls without a server span. For [`Source::Requests`], these are the gateway errors, and

@@ -96,11 +96,19 @@ impl Scale {
 
     /// Returns the factor by which usual counts lose weight in some time.
     pub(crate) fn decay(self, seconds: f32) -> f32 {
-        let half_life = match self {
+        (-seconds / self.half_life()).exp2()
+    }
+
+    /// Returns the weight that the last seconds have in usual values, in seconds.
+    pub(crate) fn weighted(self, seconds: f32) -> f32 {
+        (1.0 - self.decay(seconds)) * self.half_life() / std::f32::consts::LN_2
+    }
+
+    fn half_life(self) -> f32 {
+        match self {
             Self::Short => 1_800.0,
             Self::Long => 86_400.0,
-        };
-        (-seconds / half_life).exp2()
+        }
     }
 
     fn factor(self) -> f32 {

@@ -18,12 +18,16 @@ use api::problems::{Problem, ProblemKind, State, server_of};
 use self::blame::Suspect;
 use self::graph::{Graph, Node};
 use self::signal::{Signal, Symptom};
-use crate::counts::{Connection, Source};
+use crate::counts::{Connection, Counts, Source};
 use crate::history::{LEARNING_SECONDS, Scale, Timeline, Windows};
 use crate::track::Track;
 
 /// The share of calls that must fail without a response for a service to be down.
 const DOWN_SHARE: f32 = 0.9;
+/// The share of such calls above which it stays down.
+const STILL_DOWN_SHARE: f32 = 0.75;
+/// The number of calls from which the newest intervals alone show that a service is down.
+const MIN_DOWN_CALLS: f32 = 15.0;
 /// The most affected services that a problem lists.
 const MAX_AFFECTED: usize = 50;
 /// The number of requests in a minute below which even the failure of all would not be significant.
@@ -94,6 +98,15 @@ struct Candidate {
     patience_ms: Option<i64>,
 }
 
+/// The calls to a service in one window.
+#[derive(Default)]
+struct Losses {
+    calls: f32,
+    failed: f32,
+    /// The failed calls that it has not handled.
+    lost: f32,
+}
+
 impl Input<'_> {
     fn known(&self, service: &str) -> Option<&Finding> {
         // This runs for each source, and most are no databases.
@@ -106,6 +119,28 @@ impl Input<'_> {
     /// Returns whether a service had a problem, and not just a notice.
     fn had_problem(&self, service: &str) -> bool {
         self.known(service).is_some_and(|known| !known.is_notice)
+    }
+}
+
+impl Losses {
+    fn of(node: &Node<'_>, window: fn(&Signal<'_>) -> Counts) -> Self {
+        let mut sum = Self::default();
+        for call in &node.incoming {
+            let counts = window(call);
+            sum.calls += counts.requests;
+            sum.failed += counts.failed;
+            sum.lost += match call.source.connection() {
+                Some(Connection::Database) => counts.failed - counts.refusals(),
+                Some(Connection::Direct) => counts.failed.min(counts.unanswered()),
+                _ => 0.0,
+            };
+        }
+        sum
+    }
+
+    /// Returns whether more than a share of the calls is lost.
+    fn exceed(&self, share: f32) -> bool {
+        self.lost > share * self.calls
     }
 }
 
@@ -321,25 +356,20 @@ fn times_out_for_others(failing: &Suspect<'_>, slow: &[Suspect<'_>]) -> bool {
 /// Returns whether a failing service handles no calls. That is unknown for an external system, because
 /// an error response and no response count alike.
 fn is_down(node: &Node<'_>, input: &Input<'_>) -> bool {
-    let (mut calls, mut lost, mut failed) = (0.0, 0.0, 0.0);
-    for call in &node.incoming {
-        let counts = call.latest;
-        calls += counts.requests;
-        failed += counts.failed;
-        lost += match call.source.connection() {
-            Some(Connection::Database) => counts.failed,
-            Some(Connection::Direct) => counts.failed.min(counts.unanswered()),
-            _ => 0.0,
-        };
+    let latest = Losses::of(node, |call| call.latest);
+    let known = input.known(node.name).map(|known| &known.problem);
+    if let Some(known) = known.filter(|known| known.kind == ProblemKind::Down) {
+        // While it recovers, the last minute still has the failures of the outage. A short one never fills a window.
+        let lasts = known.since_ms >= input.timeline.start_of_last(input.windows.earlier.end)
+            || latest.exceed(STILL_DOWN_SHARE)
+            || Losses::of(node, |call| call.earlier).exceed(STILL_DOWN_SHARE);
+        return lasts && latest.failed - latest.lost <= latest.calls / 2.0;
     }
-    if input
-        .known(node.name)
-        .is_some_and(|known| known.problem.kind == ProblemKind::Down)
-    {
-        // While it recovers, the last minute still has the failures of the outage.
-        return failed - lost <= calls / 2.0;
-    }
-    lost > DOWN_SHARE * calls
+    // A few calls in a row can fail by chance.
+    let now = Losses::of(node, |call| call.now);
+    (latest.calls == 0.0 || latest.exceed(DOWN_SHARE))
+        && (latest.calls >= MIN_DOWN_CALLS * input.weight
+            || now.calls >= MIN_REQUESTS * input.weight && now.exceed(DOWN_SHARE))
 }
 
 /// Describes the symptom of an origin. Returns `None` for the last traces of another service's problem.

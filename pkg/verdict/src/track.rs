@@ -11,6 +11,10 @@ const PAUSE_SECONDS: f32 = 60.0;
 const PERMANENT_SHARE: f32 = 0.9;
 /// The time from which work or pauses are a habit, in seconds.
 const HABIT_SECONDS: f32 = 1_800.0;
+/// The share of its time in earlier pauses below which an outage is the first one of a source.
+const UNPAUSED_SHARE: f32 = 0.01;
+/// The share of its time that a first outage counts as: too little for a habit, but a second one soon makes one.
+const OUTAGE_SHARE: f32 = 0.08;
 /// The age that a source has after one day, in seconds with less weight for older ones.
 const AGE_AFTER_A_DAY: f32 = 62_300.0;
 /// The number of separate runs that must fail for a streak to count.
@@ -73,6 +77,9 @@ impl Track {
         self.paused *= decay;
         if counts.requests > 0.0 {
             self.streak.add(&counts, self.idle);
+            if self.idle >= PAUSE_SECONDS && self.was_first_outage() {
+                self.paused = self.paused.min(OUTAGE_SHARE * self.age);
+            }
             self.idle = 0.0;
             return;
         }
@@ -83,6 +90,16 @@ impl Track {
         if self.streak.has_expired(self.idle) {
             self.streak = Streak::default();
         }
+    }
+
+    /// Returns whether the pause that has just ended was a problem, and the only one in a longer time of work. That
+    /// is no habit, and must not hide the next outage.
+    fn was_first_outage(&self) -> bool {
+        // An accepted silence has left no usual requests.
+        let was_problem = self.short.tainted > 0 || self.short.usual.counts.requests == 0.0;
+        was_problem
+            && self.age - self.paused >= HABIT_SECONDS.max(self.paused)
+            && self.paused - Scale::Long.weighted(self.idle) < UNPAUSED_SHARE * self.age
     }
 
     /// Returns the time for which it is known, in seconds with less weight for older ones.

@@ -67,9 +67,10 @@ pub(super) struct Shares {
     pub(super) requests: f64,
     pub(super) failed: f64,
     pub(super) gateway_errors: f64,
-    pub(super) upgrades: f64,
+    pub(super) waits: f64,
     pub(super) has_error_status: bool,
     pub(super) is_served: bool,
+    pub(super) is_grpc: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +80,8 @@ struct Row {
     tally: Tally,
     /// The spans of earlier periods, with less weight for older ones.
     earlier_spans: f32,
+    /// Whether a gRPC code has contradicted the status of one of them.
+    is_grpc: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -93,6 +96,8 @@ struct Operation {
     service: u16,
     /// Whether its service has outermost server spans.
     has_outer_spans: bool,
+    /// Whether one of its rows had [`Row::is_grpc`]. It is not saved.
+    is_grpc: bool,
     /// The end of its first period after the last of those, in milliseconds since the Unix epoch, or 0. It is not saved.
     lone_since_ms: i64,
 }
@@ -108,7 +113,7 @@ struct Tally {
     /// The spans that have failed without the status for it, or the reverse.
     contrary: f32,
     gateway_errors: f32,
-    upgrades: f32,
+    waits: f32,
 }
 
 /// The operation, service, kind and status of a label set, by which its spans are tallied.
@@ -160,6 +165,7 @@ impl SpanTallies {
                     keys,
                     tally: Tally::default(),
                     earlier_spans: 0.0,
+                    is_grpc: false,
                 };
                 row.count(weight as f32, class);
                 rows.insert_unique(lane_key, row, |row| row.lane_key);
@@ -220,10 +226,11 @@ impl Row {
         }
         if class.is_failed != keys.is_error {
             tally.contrary += weight;
+            self.is_grpc |= class.is_grpc;
         }
         match class.response {
             Response::GatewayError if class.is_failed => tally.gateway_errors += weight,
-            Response::Upgrade => tally.upgrades += weight,
+            Response::Wait => tally.waits += weight,
             _ => {}
         }
     }
@@ -272,7 +279,7 @@ impl Tally {
             &mut self.inner,
             &mut self.contrary,
             &mut self.gateway_errors,
-            &mut self.upgrades,
+            &mut self.waits,
         ]
     }
 
@@ -284,7 +291,7 @@ impl Tally {
     }
 
     fn differs(&self) -> bool {
-        self.misplaced + self.contrary + self.gateway_errors + self.upgrades > FADED_SPANS
+        self.misplaced + self.contrary + self.gateway_errors + self.waits > FADED_SPANS
     }
 
     fn share(&self, part: f32) -> f32 {
@@ -315,6 +322,7 @@ impl Operations {
             keys,
             tally,
             earlier_spans,
+            is_grpc,
             ..
         } in rows
         {
@@ -333,6 +341,7 @@ impl Operations {
             }
             (operation.last_ms, operation.service) = (now_ms, keys.service);
             operation.untallied = 0.0;
+            operation.is_grpc |= is_grpc;
         }
         let [kept_ms, kept_at_limit_ms] = KEPT_MS;
         let kept_ms = match self.by_key.len() < MAX_OPERATIONS {
@@ -413,9 +422,10 @@ impl Operations {
             requests: (f32::from(keys.is_served) - misplaced).abs().into(),
             failed: failed.into(),
             gateway_errors: tally.share(tally.gateway_errors).min(failed).into(),
-            upgrades: tally.share(tally.upgrades).into(),
+            waits: tally.share(tally.waits).into(),
             has_error_status: keys.is_error,
             is_served: keys.is_served,
+            is_grpc: operation.is_grpc,
         }
     }
 

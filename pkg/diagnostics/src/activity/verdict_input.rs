@@ -26,7 +26,9 @@ pub(super) fn read(
     let mut reader = Reader {
         detector,
         smallest_count: f64::INFINITY,
-        unmarked: (!graphs.use_http_status).then(HashMap::new),
+        use_http_status: graphs.use_http_status,
+        outcomes: HashMap::new(),
+        doubtful_calls: Vec::new(),
     };
     if let Some(table) = source.spans {
         let names = SpanMetricNames::of(spans);
@@ -44,6 +46,7 @@ pub(super) fn read(
         let columns = EdgeColumns::of(table.schema());
         let add = |row: Increase<'_>| reader.add_calls(&row, columns);
         source.registry.increases(table, since, now_ms, add);
+        reader.add_doubtful_calls();
     }
     let has_weights = spans.enable_tracestate_span_multiplier
         || graphs.enable_tracestate_span_multiplier
@@ -64,9 +67,25 @@ struct Reader<'a> {
     detector: &'a mut Detector,
     /// The smallest increase of any counter or bucket that has got a span.
     smallest_count: f64,
-    /// The requests of each service, with only those as failed that lack the status for it. `None` if edges count
-    /// such failures themselves.
-    unmarked: Option<HashMap<Box<str>, Counts>>,
+    /// Whether edges count HTTP 5xx and the tag `error` as failures.
+    use_http_status: bool,
+    /// The outcomes of the spans of each service.
+    outcomes: HashMap<Box<str>, Outcomes>,
+    /// The calls to services with [`Outcomes::unseen`] failures.
+    doubtful_calls: Vec<(Source, Counts)>,
+}
+
+/// What the spans of a service show, and its edges do not.
+#[derive(Clone, Copy, Default)]
+struct Outcomes {
+    /// Its requests, without those of jobs.
+    served: f32,
+    failed: f32,
+    /// The failures that do not fail an edge, because they have no status.
+    unseen: f32,
+    failed_calls: f32,
+    /// The client spans that have the status `ERROR`, but have not failed.
+    refused_calls: f32,
 }
 
 impl Reader<'_> {
@@ -89,26 +108,47 @@ impl Reader<'_> {
             },
             counts.with_unserved_spans(count * f32::from(!shares.is_served)),
         );
+        self.note_outcomes(row, &service, count, shares);
         if shares.requests > 0.0 {
             counts.requests *= shares.requests as f32;
             counts.failed = counts.requests * shares.failed as f32;
-            if let Some(unmarked) = &mut self.unmarked {
-                let unmarked = unmarked.entry(service.clone()).or_default();
-                unmarked.requests += counts.requests;
-                unmarked.failed += counts.failed * f32::from(!shares.has_error_status);
-            }
             self.detector.add(
                 Source::Requests {
                     service: service.clone(),
                 },
                 counts.with_gateway_errors(counts.requests * shares.gateway_errors as f32),
             );
-            let upgrades = f64::from(count) * shares.upgrades;
-            let timing = self.timing(row, columns.latency, columns.per_second, upgrades);
+            let waits = f64::from(count) * shares.waits;
+            let timing = self.timing(row, columns.latency, columns.per_second, waits);
             counts.server = timing.scaled(shares.requests as f32);
             let name = name(row, &names.span_name_label);
-            self.detector
-                .add(Source::Endpoint { service, name }, counts);
+            self.detector.add(
+                Source::Endpoint { service, name },
+                counts.with_waits(waits as f32),
+            );
+        }
+    }
+
+    fn note_outcomes(&mut self, row: &Increase<'_>, service: &str, count: f32, shares: Shares) {
+        if !self.outcomes.contains_key(service) {
+            self.outcomes.insert(service.into(), Outcomes::default());
+        }
+        let failed = count * shares.failed as f32;
+        match self.outcomes.get_mut(service) {
+            Some(outcomes) if shares.is_served => {
+                let (share, is_read) = (
+                    shares.requests as f32,
+                    self.use_http_status && !shares.is_grpc,
+                );
+                outcomes.served += share * count;
+                outcomes.failed += share * failed;
+                outcomes.unseen += share * failed * f32::from(!shares.has_error_status && !is_read);
+            }
+            Some(outcomes) if row.labels.get("span_kind") == Some("SPAN_KIND_CLIENT") => {
+                outcomes.failed_calls += failed;
+                outcomes.refused_calls += (count - failed) * f32::from(shares.has_error_status);
+            }
+            _ => {}
         }
     }
 
@@ -122,24 +162,53 @@ impl Reader<'_> {
         if counts == Counts::default() {
             return;
         }
-        let server = name(row, "server");
-        // Otherwise no call would explain the failures of a proxy in front of this service.
-        if let Some(served) = self.unmarked.as_ref().and_then(|it| it.get(&server)) {
-            counts.failed = counts
-                .failed
-                .max(counts.requests * served.failed / served.requests);
-        }
-        let call = Source::Call {
-            client: name(row, "client"),
-            server,
-            connection: match row.labels.get("connection_type") {
-                Some("database") => Connection::Database,
-                Some("messaging_system") => Connection::Message,
-                Some("virtual_node") => Connection::Virtual,
-                _ => Connection::Direct,
-            },
+        let (client, server) = (name(row, "client"), name(row, "server"));
+        let connection = match row.labels.get("connection_type") {
+            Some("database") => Connection::Database,
+            Some("messaging_system") => Connection::Message,
+            Some("virtual_node") => Connection::Virtual,
+            _ => Connection::Direct,
         };
-        self.detector.add(call, counts);
+        if connection == Connection::Database {
+            // The client's real failures may all belong to this edge.
+            let caller = self.outcomes.get(&client).copied().unwrap_or_default();
+            let refusals = (counts.failed - caller.failed_calls).min(caller.refused_calls);
+            counts = counts.with_refusals(refusals.max(0.0));
+        }
+        let is_doubtful = self.outcomes.get(&server).is_some_and(|it| it.unseen > 0.0);
+        let call = Source::Call {
+            client,
+            server,
+            connection,
+        };
+        if is_doubtful {
+            self.doubtful_calls.push((call, counts));
+        } else {
+            self.detector.add(call, counts);
+        }
+    }
+
+    /// Divides the failures that the edges to a service have missed among them. Otherwise no call would explain the
+    /// failures of its callers.
+    fn add_doubtful_calls(&mut self) {
+        let mut totals: HashMap<&str, (f32, f32)> = HashMap::new();
+        for (call, counts) in &self.doubtful_calls {
+            let total = totals.entry(call.service()).or_default();
+            *total = (total.0 + counts.requests, total.1 + counts.failed);
+        }
+        for (call, counts) in &self.doubtful_calls {
+            let mut counts = *counts;
+            if let Some(server) = self.outcomes.get(call.service())
+                && let Some(&(calls, failed)) = totals.get(call.service())
+                && failed < calls
+            {
+                // Client spans with a status have already failed their edges. And edges can be counted later.
+                let missed = server.failed * (calls / server.served).min(1.0) - failed;
+                let share = missed.min(server.unseen).max(0.0) / (calls - failed);
+                counts.failed += share * (counts.requests - counts.failed).max(0.0);
+            }
+            self.detector.add(call.clone(), counts);
+        }
     }
 
     fn count(&mut self, row: &Increase<'_>, metric: Option<usize>) -> f32 {

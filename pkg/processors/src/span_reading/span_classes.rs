@@ -8,6 +8,7 @@ use registry::LaneKey;
 
 use super::{ProcessedPush, resource_values};
 use crate::attributes::id_padding::padded;
+use crate::attributes::semantic_conventions::names;
 use crate::attributes::{KeyIndex, KeySet, Values, WantedKeys};
 
 /// The most ancestors of a span that are searched. Spans can form a cycle.
@@ -30,6 +31,8 @@ pub(crate) struct SpanClassifier {
     error: KeyIndex,
     /// All keys above.
     response_keys: KeySet,
+    /// The operation of a messaging span, under each of its names.
+    operations: Vec<KeyIndex>,
     service_name: KeyIndex,
 }
 
@@ -70,7 +73,9 @@ impl SpanClassifier {
         for key in http_codes.into_iter().chain(grpc_codes).chain([error]) {
             response_keys.add(key.into());
         }
+        let operations = names("messaging.operation.type").into_iter();
         Self {
+            operations: operations.map(|key| wanted.want(key)).collect(),
             http_codes,
             grpc_codes,
             error,
@@ -87,9 +92,9 @@ impl SpanClassifier {
         values: Values<'_, '_>,
         keys: KeySet,
     ) -> ClassifiedSpan {
-        let response = match keys.intersects(self.response_keys) {
+        let (mut response, is_grpc) = match keys.intersects(self.response_keys) {
             true => self.response(values),
-            false => Response::Other,
+            false => (Response::Other, false),
         };
         let role = match span.kind {
             SERVER => Role::Server,
@@ -104,6 +109,13 @@ impl SpanClassifier {
             flags if flags & HAS_IS_REMOTE != 0 => Parent::Local,
             _ => Parent::Unknown,
         };
+        // Below the span of its producer, a receive span stands for a listener that handles one message.
+        if role == Role::Consumer
+            && matches!(parent, Parent::None | Parent::Local)
+            && self.is_receive(values)
+        {
+            response = response.max(Response::Wait);
+        }
         // Some libraries number the spans of each trace from 1.
         let trace = u128::from_be_bytes(padded(span.trace_id));
         let trace = (trace as u64 ^ (trace >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -118,14 +130,21 @@ impl SpanClassifier {
                 place,
                 response,
                 is_failed: response.is_failure(span.status_code),
+                is_grpc,
             },
             role,
             parent,
         }
     }
 
+    fn is_receive(&self, values: Values<'_, '_>) -> bool {
+        let mut operations = self.operations.iter().map(|key| values.in_span(*key));
+        operations.any(|it| matches!(it, Some(AnyValue::String(b"receive"))))
+    }
+
+    /// Returns the class of a span's response, and whether it has a gRPC code other than `OK`.
     #[inline]
-    fn response(&self, values: Values<'_, '_>) -> Response {
+    fn response(&self, values: Values<'_, '_>) -> (Response, bool) {
         let number = |key| match values.in_span(key)? {
             AnyValue::Int(number) => Some(number),
             AnyValue::Double(number) => Some(number as i64),
@@ -146,7 +165,7 @@ impl SpanClassifier {
             _ => Response::Other,
         };
         let codes = http.map(Response::of_http).chain(grpc);
-        codes.fold(tag, Response::max)
+        (codes.fold(tag, Response::max), grpc != [Response::Other; 2])
     }
 }
 

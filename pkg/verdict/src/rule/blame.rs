@@ -84,7 +84,7 @@ impl<'a> Attribution<'a> {
             let signals = node
                 .requests
                 .iter()
-                .chain(&node.incoming)
+                .chain(node.calls_showing(self.symptom))
                 .chain(endpoints)
                 .copied();
             pending.extend(signals.filter(|signal| signal.is_unusual(self.symptom)));
@@ -163,7 +163,7 @@ impl<'a> Attribution<'a> {
         let excess = |signal: &&Signal<'_>| signal.excess(self.symptom, &window(signal));
         // The noise of busy signals must not outweigh a rare one.
         let is_raised = |signal: &&&Signal<'_>| signal.is_raised(self.symptom);
-        let incoming = node.incoming.iter().filter(is_raised);
+        let incoming = node.calls_showing(self.symptom).filter(is_raised);
         let calls = node.outgoing.iter();
         let called = calls
             .map(|call| call.harm(self.symptom, &window(call)))

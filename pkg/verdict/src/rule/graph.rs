@@ -31,7 +31,7 @@ pub(super) struct Graph<'a> {
     pub(super) vital_signs: Vec<&'a Signal<'a>>,
 }
 
-impl Node<'_> {
+impl<'a> Node<'a> {
     /// Returns whether it handles requests, as far as that is known. A loop that polls a queue has none.
     pub(super) fn has_requests(&self) -> bool {
         self.spans.is_none() || !self.handled.is_empty()
@@ -41,6 +41,18 @@ impl Node<'_> {
     pub(super) fn shows(&self, symptom: Symptom, strictness: f32) -> bool {
         let mut signals = self.handled.iter().chain(&self.requests);
         self.handled.is_empty() || signals.any(|signal| signal.is_raised_at(symptom, strictness))
+    }
+
+    /// Returns the calls to it that can show a symptom. The messages to a consumer that polls include its waits.
+    pub(super) fn calls_showing(
+        &self,
+        symptom: Symptom,
+    ) -> impl Iterator<Item = &&'a Signal<'a>> + Clone {
+        let has_waits = |it: &&Signal<'_>| it.now.waits() + it.earlier.waits() > 0.0;
+        let may_poll = symptom == Symptom::Delay && self.handled.iter().any(has_waits);
+        self.incoming
+            .iter()
+            .filter(move |call| !may_poll || call.source.connection() != Some(Connection::Message))
     }
 
     /// Returns the excess of its requests in a window.

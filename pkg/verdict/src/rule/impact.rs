@@ -7,7 +7,7 @@ use api::problems::ProblemKind;
 
 use super::blame::{CAUSE_SHARE, Suspect};
 use super::graph::{Graph, Node};
-use super::signal::{HYSTERESIS, Signal, Symptom};
+use super::signal::{HYSTERESIS, SEVERE_FACTOR, SEVERE_SECONDS, Signal, Symptom};
 use super::{DOWN_SHARE, Finding, Input};
 use crate::counts::{Source, ratio};
 
@@ -17,10 +17,6 @@ const FELT_FAILURES: f32 = 0.01;
 const FELT_MEAN_SECONDS: f32 = 0.035;
 /// The delay that is felt by the requests that wait for it, however few they are, in seconds.
 const FELT_SECONDS: f32 = 0.1;
-/// The delay that is felt by the requests that wait for it if the origin takes [`SEVERE_FACTOR`] times as long, in
-/// seconds. Both leave room for the noise in measuring a fivefold slowdown by 50 ms.
-const SEVERE_SECONDS: f32 = 0.04;
-const SEVERE_FACTOR: f32 = 4.25;
 /// The age from which a notice shows what callers absorb, in milliseconds. Until then, its effect may be on its way.
 const SETTLED_MS: i64 = 60_000;
 

@@ -3,6 +3,8 @@
 //! A change must be both large and significant. Thousands of sources are tested every few seconds, and
 //! requests are not independent, so the thresholds are far above those of a single experiment.
 
+use std::collections::BTreeMap;
+
 use super::Input;
 use crate::counts::{Connection, Counts, Source, Timing, ratio};
 use crate::history::{ASSUMED_FAILURE_SHARE, History, Scale, Timeline};
@@ -20,6 +22,12 @@ const TYPICAL_FACTOR: f32 = 1.5;
 /// finds fast calls that take many times as long, and one slow instance among several.
 const LEAST_TYPICAL_FACTOR: f32 = 1.15;
 const MEAN_FACTOR: f32 = 2.5;
+/// The delay that is felt by the requests that wait for it if the origin takes [`SEVERE_FACTOR`] times as long, in
+/// seconds. Both leave room for the noise in measuring a fivefold slowdown by 50 ms.
+pub(super) const SEVERE_SECONDS: f32 = 0.04;
+pub(super) const SEVERE_FACTOR: f32 = 4.25;
+/// The number of calls in a request of the caller from which their delays are added up.
+const REPEATED_CALLS: f32 = 2.0;
 /// How many times as large a delay must be on the long scale. Real latencies wander with the time of day.
 const LONG_DELAY_SIZE: f32 = 2.0;
 
@@ -74,6 +82,8 @@ pub(super) struct Signal<'a> {
     /// The number of intervals in the last minute, on the short scale.
     minute_intervals: usize,
     weight: f32,
+    /// All sources of the tenant.
+    tracks: &'a BTreeMap<Source, Track>,
     /// Whether its service was listed in the previous verdict.
     is_known: bool,
 }
@@ -109,6 +119,7 @@ impl<'a> Signal<'a> {
             is_streak: false,
             timeline: input.timeline,
             weight: input.weight,
+            tracks: input.tracks,
             intervals: input.windows.now.end,
             minute_intervals: input.minute_intervals,
             is_known: input.known(source.service()).is_some(),
@@ -374,8 +385,30 @@ impl<'a> Signal<'a> {
         Change {
             score: shift / error,
             size: size(TYPICAL_FACTOR, LEAST_TYPICAL_FACTOR)
-                .max(size(LEAST_TYPICAL_FACTOR, MEAN_FACTOR)),
+                .max(size(LEAST_TYPICAL_FACTOR, MEAN_FACTOR))
+                .max(self.size_in_requests(growth, now.mean() - usual.mean())),
         }
+    }
+
+    /// Returns the effect size of a call that each request makes many times, however short it is. Its mean has grown
+    /// by `seconds`, and by a factor whose logarithm is `growth`.
+    fn size_in_requests(&self, growth: f32, seconds: f32) -> f32 {
+        let size = growth / SEVERE_FACTOR.ln();
+        // Nearly all signals end here, before the look-up.
+        if size < HYSTERESIS || !self.is_awaited() {
+            return 0.0;
+        }
+        let service = self.source.detail().into();
+        let Some(caller) = self.tracks.get(&Source::Requests { service }) else {
+            return 0.0;
+        };
+        // Usual counts do not depend on when a call and its request are counted.
+        let rate = |it: &History| ratio(it.usual.counts.requests, it.usual.seconds);
+        let calls = ratio(
+            rate(self.history),
+            rate(caller.history(self.timeline.scale)),
+        );
+        f32::from(calls >= REPEATED_CALLS) * size.min(calls * seconds / SEVERE_SECONDS)
     }
 }
 

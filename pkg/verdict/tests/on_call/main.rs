@@ -13,7 +13,7 @@ mod world;
 use api::problems::State;
 
 use self::world::Kind::{Consumer, Database, External, Job, Loop, Server};
-use self::world::{Alert, Alerts, HOUR, MINUTE, World};
+use self::world::{Alert, Alerts, DAY, HOUR, MINUTE, World};
 
 /// The second at which things begin to happen.
 const T: u32 = HOUR;
@@ -86,6 +86,13 @@ fn add_lookups(w: &mut World) {
     w.ops[ORDERS].calls.insert(0, ADDED);
 }
 
+/// Adds 13 queries of 1 ms, with the network, to a request of 200 ms.
+fn add_queries(w: &mut World) {
+    w.add("rows", Database, 0.5, &[]);
+    w.ops[GATEWAY].ms = 90.0;
+    w.ops[GATEWAY].calls.extend([ADDED; 13]);
+}
+
 /// A name, the service that must get a notice, and the change.
 #[rustfmt::skip]
 const ROUTINE: &[(&str, Option<&str>, Change)] = &[
@@ -137,6 +144,14 @@ const ROUTINE: &[(&str, Option<&str>, Change)] = &[
     ("retries succeed beside health checks", Some("stock"), |w, t| match t {
         0 => w.add("stock health", Server, 1.0, &[]).every = 5,
         _ => (w.ops[STOCK].retries, w.ops[STOCK].errors) = (3, when(t >= T, 0.15, 0.0)),
+    }),
+    ("a third of a few queries fails unnoticed", Some("db"), |w, t| {
+        (w.ops[GATEWAY].rate, w.ops[DB].is_optional) = (0.2, true);
+        w.ops[DB].errors = when(t >= T, 0.35, 0.0);
+    }),
+    ("13 queries take twice as long", None, |w, t| match t {
+        0 => add_queries(w),
+        _ => w.ops[ADDED].ms = when(t >= T, 1.5, 0.5),
     }),
     ("cache takes 15 ms", Some("cache"), |w, t| {
         (w.ops[GATEWAY].rate, w.ops[ORDERS].ms) = (6.0, 200.0);
@@ -195,6 +210,13 @@ const INCIDENTS: &[(&str, &str, [u32; 2], Change)] = &[
     ("fivefold, by 50 ms, in a part of the requests", "db", [4, 20], |w, t| {
         (w.ops[GATEWAY].rate, w.ops[STOCK].share) = (5.0, 0.4);
         w.ops[DB].ms = when(for_20_minutes(t), 58.0, 11.6);
+    }),
+    ("fivefold, by 50 ms, in 13 queries", "rows", [4, 20], |w, t| match t {
+        0 => add_queries(w),
+        _ => w.ops[ADDED].ms = when(for_20_minutes(t), 4.2, 0.5),
+    }),
+    ("cache with few queries is down", "cache", [5, 20], |w, t| {
+        (w.ops[GATEWAY].rate, w.ops[CACHE].is_down) = (0.2, for_20_minutes(t));
     }),
     ("only Collector keeps lagging", "", [13, 60], |w, t| w.is_late = t >= T),
     ("total stop beside a host with a wrong clock", "", [4, 60], |w, t| {
@@ -375,6 +397,58 @@ fn problem_ends_soon_after_its_cause_on_both_scales() {
             );
         });
     }
+}
+
+#[test]
+fn outage_ends_although_retried_errors_remain() {
+    let changes: [Change; 2] = [
+        |w, t| w.ops[DB].errors = when(t >= T, 0.35, 0.0),
+        |w, t| w.ops[DB].errors = when(t >= T, 0.6, 0.0),
+    ];
+    for (change, seed) in changes.into_iter().zip(0..) {
+        let mut alerts = Alerts::default();
+        let outage = |w: &mut World, t| {
+            (w.ops[DB].retries, w.ops[DB].is_down) = (20, for_20_minutes(t));
+            change(w, t);
+        };
+        shop(seed).play(3 * HOUR, outage, |verdict, now| {
+            alerts.evaluate(verdict, now);
+        });
+        let ends = alerts.fired.iter();
+        let ends = ends.map(|it| (&*it.service, it.until < T + 45 * MINUTE));
+        assert!(ends.eq([("db", true)]), "{:?}", alerts.fired);
+    }
+}
+
+#[test]
+fn one_outage_does_not_hide_the_next() {
+    // The origin, then the start and the length of the first stop, and the time until the second.
+    for (origin, since, length, recovery) in [
+        ("", 3 * HOUR, 40 * MINUTE, 5 * MINUTE),
+        ("gateway", 3 * HOUR, 40 * MINUTE, 5 * MINUTE),
+        ("", 30 * HOUR, 350 * MINUTE, HOUR),
+        ("", 30 * HOUR, 7 * HOUR, 3 * HOUR),
+    ] {
+        let (second, mut is_named) = (since + length + recovery, false);
+        let change = |w: &mut World, t| {
+            if t == 0 && !origin.is_empty() {
+                w.add("blog", Server, 10.0, &[]).rate = 1.0;
+            }
+            let has_stopped = (since..since + length).contains(&t) || t >= second;
+            w.ops[GATEWAY].rate = when(has_stopped, 0.0, 1.0);
+        };
+        shop(0).play(second + 20 * MINUTE, change, |verdict, _| {
+            is_named = verdict.problems.iter().any(|it| it.service == origin);
+        });
+        assert!(is_named, "{origin:?} after {length} s");
+    }
+}
+
+#[test]
+fn nightly_pause_is_a_habit_after_two_nights() {
+    let change: Change = |w, t| w.ops[GATEWAY].rate = when(t % DAY < 19 * HOUR, 0.5, 0.0);
+    let (alerts, _) = play(0, 5 * DAY, change);
+    assert!(alerts.iter().all(|it| it.since < 2 * DAY), "{alerts:?}");
 }
 
 #[test]

@@ -320,7 +320,11 @@ impl World {
                 server,
                 connection,
             };
-            detector.add(call, edge.counts());
+            let counts = match connection {
+                Connection::Database => edge.counts().with_refusals(0.0),
+                _ => edge.counts(),
+            };
+            detector.add(call, counts);
         }
     }
 }

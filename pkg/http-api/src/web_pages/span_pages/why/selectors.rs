@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::requests::Condition;
+pub(super) use api::requests::REQUESTS;
 use api::services::ServicesResponse;
 use traceql::results::{FoundSpan, SearchResult};
 use ui::prepared_queries::{attribute, escaped, quoted};
@@ -22,9 +23,6 @@ pub(super) const FAILURE: Condition = Condition::Failure;
 /// The condition for spans with an exception.
 pub(super) const EXCEPTION: &str =
     "(event.exception.type != nil || event.exception.message != nil)";
-
-/// The condition for spans by which work can enter a service.
-pub(super) const REQUESTS: &str = "(kind = server || kind = consumer || (kind != client && kind != producer && nestedSetParent < 0))";
 
 const HOSTS: [&str; 5] = [
     "server.address",

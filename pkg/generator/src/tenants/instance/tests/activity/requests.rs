@@ -5,6 +5,7 @@ use processors::span_reading::{ProcessedPush, StoredSpans};
 
 use super::*;
 
+const PRODUCER: i32 = 4;
 const CONSUMER: i32 = 5;
 const LOCAL_PARENT: u32 = 0x101;
 
@@ -302,23 +303,113 @@ fn shares_are_saved() {
 }
 
 #[test]
-fn proxy_is_not_named_if_edges_ignore_http_status() {
-    let mut config = TenantConfig::clone(&tenant().instance.config());
-    config.service_graphs.use_http_status = false;
-    let mut tenant = Tenant::with_config(ActivityMemory::new(1 << 20), config);
-    for (http, want) in [("200", &[][..]), ("503", &[("api", ProblemKind::Failing)])] {
-        let report = tenant.play(120, |tenant| {
-            let proxy = vec![
-                tenant.served(http, 0),
-                tenant.span(([2, 1], "call", CLIENT, 0)),
-            ];
-            let api = Span {
-                attributes: tenant.served(http, 0).attributes,
-                ..tenant.span(([3, 2], "items", SERVER, 0))
+fn proxy_is_not_named_if_edges_miss_the_failures_of_its_backend() {
+    for (use_http_status, key, [good, bad]) in [
+        (false, "http.response.status_code", ["200", "503"]),
+        (true, "rpc.grpc.status_code", ["0", "13"]),
+    ] {
+        let mut config = TenantConfig::clone(&tenant().instance.config());
+        config.service_graphs.use_http_status = use_http_status;
+        let mut tenant = Tenant::with_config(ActivityMemory::new(1 << 20), config);
+        for (code, want) in [(good, &[][..]), (bad, &[("api", ProblemKind::Failing)])] {
+            let report = tenant.play(120, |tenant| {
+                let answer = |shape| Span {
+                    attributes: key_values(&[(key, code)]),
+                    ..tenant.span(shape)
+                };
+                let proxy = vec![
+                    answer(([1, 0], "GET", SERVER, 0)),
+                    tenant.span(([2, 1], "call", CLIENT, 0)),
+                ];
+                let api = vec![answer(([3, 2], "items", SERVER, 0))];
+                vec![push_of([("proxy", proxy), ("api", api)])]
+            });
+            assert_eq!(problems(&report), want, "{key}");
+        }
+    }
+}
+
+#[test]
+fn failures_that_one_edge_has_counted_are_not_added_to_another() {
+    let report = tenant().play(120, |tenant| {
+        let call = |caller, id, code, status| {
+            let client = Span {
+                status: tenant.served("", status).status,
+                ..tenant.span(([id, 0], "call", CLIENT, 0))
             };
-            vec![push_of([("proxy", proxy), ("api", vec![api])])]
+            let server = Span {
+                attributes: key_values(&[("rpc.grpc.status_code", code)]),
+                ..tenant.span(([id + 1, id], "items", SERVER, 0))
+            };
+            push_of([(caller, vec![client]), ("api", vec![server])])
+        };
+        let direct = Span {
+            attributes: key_values(&[("rpc.grpc.status_code", "13")]),
+            status: tenant.served("", 2).status,
+            ..tenant.span(([9, 0], "items", SERVER, 0))
+        };
+        let direct = push_of([("api", vec![direct])]);
+        vec![call("web", 1, "13", 2), call("app", 3, "0", 0), direct]
+    });
+    assert_eq!(report.verdict.problems[0].affected, ["web"]);
+}
+
+#[test]
+fn database_that_answers_with_404_is_not_down() {
+    let down = [("elasticsearch", ProblemKind::Down)];
+    for (http, want) in [("404", &[][..]), ("503", &down)] {
+        let report = tenant().play(180, |tenant| {
+            let lookup = Span {
+                attributes: key_values(&[
+                    ("db.system", "elasticsearch"),
+                    ("http.response.status_code", http),
+                ]),
+                status: tenant.served("", 2).status,
+                ..tenant.span(([2, 1], "get", CLIENT, 0))
+            };
+            vec![push_of([("web", vec![lookup, tenant.served("200", 0)])])]
         });
-        assert_eq!(problems(&report), want);
+        assert_eq!(problems(&report), want, "{http}");
+    }
+}
+
+#[test]
+fn waiting_for_messages_is_no_slow_request() {
+    let (old, new) = ("messaging.operation", "messaging.operation.type");
+    let slow = [("worker", ProblemKind::Slow)];
+    for (name, operation, parent, has_link, want) in [
+        ("empty queue", (new, "receive"), 0, false, &[][..]),
+        ("older key", (old, "receive"), 0, false, &[]),
+        ("rarer messages", (new, "receive"), 0, true, &[]),
+        ("processing", (new, "process"), 0, false, &slow),
+        ("listener of one message", (old, "receive"), 1, false, &slow),
+    ] {
+        let mut tenant = tenant();
+        let send = |tenant: &Tenant, seconds| {
+            let queue = [
+                ("messaging.system", "aws_sqs"),
+                ("messaging.destination.name", "mails"),
+            ];
+            let sent = Span {
+                attributes: key_values(&queue),
+                ..tenant.span(([1, 0], "send", PRODUCER, 0))
+            };
+            let mut span = tenant.span(([2, parent], "mails", CONSUMER, 0));
+            span.attributes = key_values(&[queue[0], queue[1], operation]);
+            span.start_time_unix_nano -= seconds * SECOND;
+            if has_link {
+                span.links.push(proto::otlp::trace::span::Link {
+                    trace_id: sent.trace_id.clone(),
+                    span_id: sent.span_id.clone(),
+                    ..Default::default()
+                });
+            }
+            vec![push_of([("web", vec![sent]), ("worker", vec![span])])]
+        };
+        tenant.play(180, |it| send(it, 0));
+        let report = tenant.play(120, |it| send(it, 20));
+        assert_eq!(problems(&report), want, "{name}");
+        assert!(!want.is_empty() || report.verdict.state == State::Ok);
     }
 }
 
