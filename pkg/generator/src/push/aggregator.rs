@@ -34,7 +34,7 @@ pub(crate) struct Identity {
 pub(crate) struct Aggregator {
     pub(crate) identity: Identity,
     pub(crate) config: Arc<TenantConfig>,
-    pub(crate) processors: Processors,
+    pub(crate) processors: Arc<Processors>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) tables: Tables,
     pub(crate) query_counters: QueryCounters,
@@ -120,7 +120,7 @@ impl Aggregator {
         before: Option<&Self>,
         now_ms: i64,
     ) -> Self {
-        let (processors, no_tables) = (Processors::new(&config), Tables::default());
+        let (processors, no_tables) = (Processors::shared(&config), Tables::default());
         let tables = before.map_or(&no_tables, |before| &before.tables);
         let counters = before.map(|before| &before.query_counters);
         Self {

@@ -98,7 +98,7 @@ impl Tenants {
             return None;
         }
         let aggregator = self.get(tenant).map(|instance| instance.aggregator());
-        let processors = match &aggregator {
+        let processors: &Processors = match &aggregator {
             Some(aggregator) if Arc::ptr_eq(&aggregator.config, &config) => &aggregator.processors,
             // The push will apply these settings.
             _ => &Processors::new(&config),

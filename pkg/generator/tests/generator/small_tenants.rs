@@ -18,7 +18,7 @@ const TENANTS: isize = 100;
 #[test]
 fn tenant_with_one_call_takes_little_memory() {
     let both = [Processor::SpanMetrics, Processor::ServiceGraphs];
-    for (processors, most) in [(&both[..1], 20_000), (&both[..], 32_000)] {
+    for (processors, most) in [(&both[..1], 16_000), (&both[..], 24_000)] {
         let harness = Harness::new(TenantConfig {
             processors: Processors::from_iter(processors.iter().copied()),
             ..TenantConfig::default()
