@@ -221,6 +221,8 @@ impl ProcessedPush<'_, '_> {
             };
             span = self.classified.get(index)?;
             match (span.role, span.parent) {
+                // A poll only fetches messages. The work enters with the spans that process them.
+                (Role::Consumer, _) if span.class.response == Response::Wait => return None,
                 (Role::Server | Role::Consumer, _) => return Some((own, Place::Other)),
                 // A root that only wraps requests, such as a loop, is none itself.
                 (_, Parent::None) => return Some((index, Place::Other)),

@@ -374,6 +374,23 @@ fn database_that_answers_with_404_is_not_down() {
 }
 
 #[test]
+fn processing_below_a_poll_is_a_request() {
+    let report = tenant().play(120, |tenant| {
+        let consumer = |ids, operation, status| Span {
+            attributes: key_values(&[("messaging.operation.type", operation)]),
+            status: tenant.served("", status).status,
+            ..tenant.span((ids, operation, CONSUMER, 0))
+        };
+        let spans = vec![
+            consumer([1, 0], "receive", 0),
+            consumer([2, 1], "process", 2),
+        ];
+        vec![push_of([("worker", spans)])]
+    });
+    assert_eq!(problems(&report), [("worker", ProblemKind::Failing)]);
+}
+
+#[test]
 fn waiting_for_messages_is_no_slow_request() {
     let (old, new) = ("messaging.operation", "messaging.operation.type");
     let slow = [("worker", ProblemKind::Slow)];
