@@ -71,14 +71,14 @@ struct Reader<'a> {
     use_http_status: bool,
     /// The outcomes of the spans of each service.
     outcomes: HashMap<Box<str>, Outcomes>,
-    /// The calls to services with [`Outcomes::unseen`] failures.
-    doubtful_calls: Vec<(Source, Counts)>,
+    /// The calls to services with [`Outcomes::unseen`] failures, each with its answers such as 404.
+    doubtful_calls: Vec<(Source, Counts, f32)>,
 }
 
 /// What the spans of a service show, and its edges do not.
 #[derive(Clone, Copy, Default)]
 struct Outcomes {
-    /// Its requests, without those of jobs.
+    /// Its requests, without those of jobs and consumers.
     served: f32,
     failed: f32,
     /// The failures that do not fail an edge, because they have no status.
@@ -134,8 +134,9 @@ impl Reader<'_> {
             self.outcomes.insert(service.into(), Outcomes::default());
         }
         let failed = count * shares.failed as f32;
+        let kind = row.labels.get("span_kind");
         match self.outcomes.get_mut(service) {
-            Some(outcomes) if shares.is_served => {
+            Some(outcomes) if shares.is_served && kind != Some("SPAN_KIND_CONSUMER") => {
                 let (share, is_read) = (
                     shares.requests as f32,
                     self.use_http_status && !shares.is_grpc,
@@ -144,7 +145,7 @@ impl Reader<'_> {
                 outcomes.failed += share * failed;
                 outcomes.unseen += share * failed * f32::from(!shares.has_error_status && !is_read);
             }
-            Some(outcomes) if row.labels.get("span_kind") == Some("SPAN_KIND_CLIENT") => {
+            Some(outcomes) if kind == Some("SPAN_KIND_CLIENT") => {
                 outcomes.failed_calls += failed;
                 outcomes.refused_calls += (count - failed) * f32::from(shares.has_error_status);
             }
@@ -169,20 +170,22 @@ impl Reader<'_> {
             Some("virtual_node") => Connection::Virtual,
             _ => Connection::Direct,
         };
+        // The client's real failures may all belong to this edge.
+        let caller = self.outcomes.get(&client).copied().unwrap_or_default();
+        let refusals = (counts.failed - caller.failed_calls).min(caller.refused_calls);
+        let refusals = refusals.max(0.0);
         if connection == Connection::Database {
-            // The client's real failures may all belong to this edge.
-            let caller = self.outcomes.get(&client).copied().unwrap_or_default();
-            let refusals = (counts.failed - caller.failed_calls).min(caller.refused_calls);
-            counts = counts.with_refusals(refusals.max(0.0));
+            counts = counts.with_refusals(refusals);
         }
-        let is_doubtful = self.outcomes.get(&server).is_some_and(|it| it.unseen > 0.0);
+        let is_doubtful = connection != Connection::Message
+            && self.outcomes.get(&server).is_some_and(|it| it.unseen > 0.0);
         let call = Source::Call {
             client,
             server,
             connection,
         };
         if is_doubtful {
-            self.doubtful_calls.push((call, counts));
+            self.doubtful_calls.push((call, counts, refusals));
         } else {
             self.detector.add(call, counts);
         }
@@ -191,19 +194,21 @@ impl Reader<'_> {
     /// Divides the failures that the edges to a service have missed among them. Otherwise no call would explain the
     /// failures of its callers.
     fn add_doubtful_calls(&mut self) {
-        let mut totals: HashMap<&str, (f32, f32)> = HashMap::new();
-        for (call, counts) in &self.doubtful_calls {
-            let total = totals.entry(call.service()).or_default();
-            *total = (total.0 + counts.requests, total.1 + counts.failed);
+        let mut totals: HashMap<&str, (f32, f32, f32)> = HashMap::new();
+        for (call, counts, refusals) in &self.doubtful_calls {
+            let (calls, failed, refused) = totals.entry(call.service()).or_default();
+            *calls += counts.requests;
+            *failed += counts.failed;
+            *refused += refusals;
         }
-        for (call, counts) in &self.doubtful_calls {
+        for (call, counts, _) in &self.doubtful_calls {
             let mut counts = *counts;
             if let Some(server) = self.outcomes.get(call.service())
-                && let Some(&(calls, failed)) = totals.get(call.service())
+                && let Some(&(calls, failed, refused)) = totals.get(call.service())
                 && failed < calls
             {
                 // Client spans with a status have already failed their edges. And edges can be counted later.
-                let missed = server.failed * (calls / server.served).min(1.0) - failed;
+                let missed = server.failed * (calls / server.served).min(1.0) - (failed - refused);
                 let share = missed.min(server.unseen).max(0.0) / (calls - failed);
                 counts.failed += share * (counts.requests - counts.failed).max(0.0);
             }

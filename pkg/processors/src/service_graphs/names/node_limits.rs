@@ -87,14 +87,18 @@ impl EdgeRules {
         let kept = named.iter().find(|(new, _)| new == name);
         let Some((chosen, _)) = kept.or(named.first()) else {
             // A state or another generator has brought the name, so its edges can only be guessed.
-            let mut guesses = connections.iter().map(|connection| {
-                let (mut labels, side) = (LabelSetBuf::new(), side_of(*connection));
+            let guess = |name: &str, connection: Connection| {
+                let (mut labels, side) = (LabelSetBuf::new(), side_of(connection));
                 let mut writer = LabelWriter::new(&mut labels, self.labelling.limits);
                 writer.text(side, name);
                 writer.text("connection_type", connection.label());
                 self.relabelled_name(name, labels, side)
+            };
+            let changed = connections.iter().find_map(|connection| {
+                let new = guess(name, *connection);
+                // A rule that changes its own result, such as by a prefix, may have made this name already.
+                (new != name && guess(&new, *connection) == new).then_some(new)
             });
-            let changed = guesses.find(|new| new != name);
             return changed.unwrap_or_else(|| name.to_owned());
         };
         let chosen = chosen.clone();

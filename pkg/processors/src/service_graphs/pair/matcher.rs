@@ -228,7 +228,10 @@ impl Matcher<'_> {
                 self.edges.confirm_id_sharing(&labels);
                 if let Some(client) = self.shard.get_mut(position) {
                     client.set(Mark::SharesId, true);
-                    if let Some(labels) = &client.labels {
+                    // The labels of `other` stand for no service, and tenants share them.
+                    if let Some(labels) = &client.labels
+                        && !SharedLabels::ptr_eq(labels, &self.rules.other_node)
+                    {
                         self.edges.confirm_id_sharing(labels);
                     }
                 }

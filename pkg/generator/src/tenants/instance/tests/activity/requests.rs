@@ -355,6 +355,34 @@ fn failures_that_one_edge_has_counted_are_not_added_to_another() {
 }
 
 #[test]
+fn refusals_and_messages_do_not_hide_failures_that_an_edge_misses() {
+    for (name, kinds, code, status) in [
+        ("refusals", [CLIENT, SERVER], "5", 2),
+        ("messages", [PRODUCER, CONSUMER], "0", 0),
+    ] {
+        let report = tenant().play(120, |tenant| {
+            let answer = |shape, code| Span {
+                attributes: key_values(&[("rpc.grpc.status_code", code)]),
+                ..tenant.span(shape)
+            };
+            let mut proxy = vec![answer(([1, 0], "GET", SERVER, 0), "13")];
+            proxy.push(tenant.span(([2, 1], "call", CLIENT, 0)));
+            let mut api = vec![answer(([3, 2], "items", SERVER, 0), "13")];
+            let mut web = Vec::new();
+            for id in [4, 6, 8] {
+                web.push(Span {
+                    status: tenant.served("", status).status,
+                    ..answer(([id, 0], "find", kinds[0], 0), code)
+                });
+                api.push(answer(([id + 1, id], "find", kinds[1], 0), code));
+            }
+            vec![push_of([("proxy", proxy), ("api", api), ("web", web)])]
+        });
+        assert_eq!(problems(&report), [("api", ProblemKind::Failing)], "{name}");
+    }
+}
+
+#[test]
 fn database_that_answers_with_404_is_not_down() {
     let down = [("elasticsearch", ProblemKind::Down)];
     for (http, want) in [("404", &[][..]), ("503", &down)] {
