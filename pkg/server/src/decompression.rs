@@ -6,7 +6,6 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use flate2::write::MultiGzDecoder;
 use flate2::{Decompress, FlushDecompress, Status};
 use zstd::zstd_safe::{self, DCtx};
 
@@ -73,6 +72,9 @@ pub(crate) const ACCEPTED: &str = "identity, gzip, deflate, zstd, snappy, lz4";
 
 /// The first bytes of Snappy in frames. Other data is one block. Clients call both `snappy`.
 const SNAPPY_FRAMES: &[u8] = b"\xff\x06\0\0sNaPpY";
+
+/// The logarithm of the largest window of gzip, in bytes.
+const WINDOW_BITS: u8 = 15;
 
 /// The least output size to expect at first if the data does not declare one, in bytes.
 const MIN_GUESS: usize = 256 << 10;
@@ -150,11 +152,20 @@ impl Compressed {
         let data = &*self.data;
         Ok(match self.encoding {
             Encoding::Gzip => {
-                let mut decoder = MultiGzDecoder::new(self.output(limit));
-                decoder.write_all(data)?;
-                decoder.finish()?.out.into()
+                let (mut output, mut rest) = (self.output(limit), data);
+                // Several members can follow each other.
+                loop {
+                    rest = output.inflate(Decompress::new_gzip(WINDOW_BITS), rest)?;
+                    if rest.is_empty() {
+                        break output.out.into();
+                    }
+                }
             }
-            Encoding::Zlib => self.zlib(limit)?,
+            Encoding::Zlib => {
+                let mut output = self.output(limit);
+                output.inflate(Decompress::new(true), data)?;
+                output.out.into()
+            }
             Encoding::Snappy if data.starts_with(SNAPPY_FRAMES) => {
                 self.frames(snap::read::FrameDecoder::new(data), limit)?
             }
@@ -230,27 +241,6 @@ impl Compressed {
         Ok(output.out.into())
     }
 
-    fn zlib(&self, limit: usize) -> Result<Bytes, DecompressionError> {
-        let mut output = self.output(limit);
-        let mut decoder = Decompress::new(true);
-        loop {
-            let read = usize::try_from(decoder.total_in()).unwrap_or(usize::MAX);
-            let rest = self.data.get(read..).unwrap_or_default();
-            let status = decoder.decompress_vec(rest, &mut output.out, FlushDecompress::Finish);
-            let has_room = output.out.len() < output.out.capacity();
-            // The decoder fills the buffer, which can be longer than the reservation and the limit.
-            output.reserve(output.out.len())?;
-            if status.map_err(io::Error::from)? == Status::StreamEnd {
-                return Ok(output.out.into());
-            }
-            // The decoder has stopped with room left, so it has run out of input.
-            if has_room {
-                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-            }
-            output.reserve(output.out.len() + 1)?;
-        }
-    }
-
     fn zstd(&self, limit: usize) -> Result<Vec<u8>, DecompressionError> {
         let mut capacity = self.expected_size(limit);
         let mut context = DCtx::create();
@@ -274,6 +264,31 @@ impl Compressed {
 }
 
 impl LimitedOutput<'_> {
+    /// Decodes the stream at the start of `data` directly into the buffer, and returns the data after it.
+    fn inflate<'d>(
+        &mut self,
+        mut decoder: Decompress,
+        data: &'d [u8],
+    ) -> Result<&'d [u8], DecompressionError> {
+        let mut rest = data;
+        loop {
+            let status = decoder.decompress_vec(rest, &mut self.out, FlushDecompress::Finish);
+            let read = usize::try_from(decoder.total_in()).unwrap_or(usize::MAX);
+            rest = data.get(read..).unwrap_or_default();
+            let has_room = self.out.len() < self.out.capacity();
+            // The decoder fills the buffer, which can be longer than the reservation and the limit.
+            self.reserve(self.out.len())?;
+            if status.map_err(io::Error::from)? == Status::StreamEnd {
+                return Ok(rest);
+            }
+            // The decoder has stopped with room left, so it has run out of input.
+            if has_room {
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+            }
+            self.reserve(self.out.len() + 1)?;
+        }
+    }
+
     /// Makes room for a total of `needed` bytes.
     ///
     /// Data that is longer than declared can have any length. So memory for the whole limit is

@@ -239,6 +239,28 @@ fn damaged_and_truncated_data_is_corrupt() {
 }
 
 #[test]
+fn gzip_needs_its_whole_trailer_and_nothing_after_it() {
+    let whole = gzip(b"spans");
+    let flipped = |from_end: usize| {
+        let mut data = whole.clone();
+        data[whole.len() - from_end] ^= 1;
+        data
+    };
+    for (name, data) in [
+        ("empty", Vec::new()),
+        ("checksum", flipped(8)),
+        ("length", flipped(4)),
+        ("short trailer", whole[..whole.len() - 1].to_vec()),
+        ("garbage", [&whole[..], b"no member"].concat()),
+        ("zlib", zlib(b"spans")),
+    ] {
+        let result = decompress_whole(Encoding::Gzip, &data, 1 << 20);
+        let is_corrupt = matches!(result, Err(DecompressionError::Corrupt { .. }));
+        assert!(is_corrupt, "{name}: {result:?}");
+    }
+}
+
+#[test]
 fn data_a_little_longer_than_declared_reserves_more_memory() {
     let mut data = gzip(&vec![0; 100_000]);
     // The declared size is that of the last member.
