@@ -1,6 +1,7 @@
 //! Reads memory and CPU limits from cgroups, and the memory use of this process.
 
-use std::fs::read_to_string;
+use std::fs::{File, read_to_string};
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -96,10 +97,13 @@ pub(super) fn resident(proc: &Path) -> u64 {
 
 /// Returns the bytes in a line such as `MemTotal: 16 kB`.
 fn read_kib_line(file: &Path, name: &str) -> Option<u64> {
-    let text = read_to_string(file).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-    let read_kib_line: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    read_kib_line.checked_mul(1 << 10)
+    // Files in `/proc` have no length, so `read_to_string` would take eight calls, four times a second.
+    let lines = BufReader::new(File::open(file).ok()?).lines();
+    let line = lines
+        .map_while(Result::ok)
+        .find(|it| it.starts_with(name))?;
+    let number = line.strip_prefix(name)?.trim().strip_suffix("kB")?;
+    number.trim().parse::<u64>().ok()?.checked_mul(1 << 10)
 }
 
 #[cfg(test)]
