@@ -44,7 +44,7 @@ impl LearnedTargets<'_> {
     pub(crate) fn import_from_helper(self, bytes: &[u8]) {
         let aggregator = self.0.aggregator();
         if let Some(rules) = aggregator.edge_rules().filter(|_| !bytes.is_empty()) {
-            self.log_damage(aggregator.edges.learn_from_helper(bytes, rules));
+            self.log_damage(aggregator.edges.learn_proposed(bytes, rules));
         }
     }
 

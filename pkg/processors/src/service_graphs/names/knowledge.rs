@@ -37,10 +37,10 @@ const GATEWAY: u8 = 2;
 /// The origin of knowledge that is merged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Source {
-    /// The tenant's home or a state. All its queues and databases get a place.
-    Home,
-    /// A helper. Its queues and databases get the places that are free.
-    Helper,
+    /// The store that decides, or a state. All its queues and databases get a place.
+    Authoritative,
+    /// Any other store. Its queues and databases get the places that are free.
+    Proposed,
 }
 
 /// The learned targets, names of nodes and parent histories of a tenant.
@@ -57,7 +57,7 @@ pub(crate) struct Knowledge {
     /// The names in series of messages and virtual nodes that existed before the bound applied. Each gets a place with
     /// its first call, even beyond the bound. Some are services: an edge does not say which of its sides has no spans.
     exempt: NodeNames,
-    /// When the home last showed that it bounds no names, in milliseconds since the Unix epoch.
+    /// When the store that decides last showed that it bounds no names, in milliseconds since the Unix epoch.
     pub(crate) suspended_ms: Option<i64>,
     /// The key of the settings by which queues, databases and peers were last renamed. `None` until the rules of
     /// relabelling change.
@@ -266,7 +266,7 @@ impl Knowledge {
             return Ok(false);
         }
         match source {
-            Source::Home => {
+            Source::Authoritative => {
                 self.suspended_ms = None;
                 self.exempt.adopt(&other.exempt, Bound::NONE);
                 self.queues_and_databases
@@ -274,7 +274,7 @@ impl Knowledge {
                 self.servers.adopt(&other.servers, bound.of_servers());
                 self.peers.adopt(&other.peers, bound);
             }
-            Source::Helper => {
+            Source::Proposed => {
                 for (name, node) in sorted(other.queues_and_databases.all()) {
                     self.place(name, bound, node.used_ms);
                 }

@@ -209,7 +209,7 @@ impl EdgeStore {
         self.knowledge.lock().has_bounded_names()
     }
 
-    /// Lets all queues, databases and peers have their own names: for 15 minutes, or until a home or a state brings names.
+    /// Lets all queues, databases and peers have their own names: for 15 minutes, or until it learns authoritative names.
     pub fn suspend_bound(&self, now_ms: i64) {
         self.knowledge.lock().suspended_ms = Some(now_ms);
     }

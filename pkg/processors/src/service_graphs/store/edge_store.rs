@@ -268,14 +268,14 @@ impl EdgeStore {
         self.knowledge.lock().version()
     }
 
-    /// Adds what the tenant's home has [`learned`](Self::learned), or what a state has. Its queues and databases take
+    /// Adds what the store that decides has [`learned`](Self::learned), or what a state has. Its queues and databases take
     /// precedence over those of this store. Returns whether it has any.
     ///
     /// # Errors
     ///
     /// [`RestoreError`] if the bytes are damaged.
     pub fn learn(&self, input: impl BufRead, rules: &EdgeRules) -> Result<bool, RestoreError> {
-        (self.knowledge.lock()).merge(input, Source::Home, rules.bounds())
+        (self.knowledge.lock()).merge(input, Source::Authoritative, rules.bounds())
     }
 
     /// As [`learn`](Self::learn), but queues and databases get only the places that are free.
@@ -283,12 +283,12 @@ impl EdgeStore {
     /// # Errors
     ///
     /// [`RestoreError`] if the bytes are damaged.
-    pub fn learn_from_helper(
+    pub fn learn_proposed(
         &self,
         input: impl BufRead,
         rules: &EdgeRules,
     ) -> Result<bool, RestoreError> {
-        (self.knowledge.lock()).merge(input, Source::Helper, rules.bounds())
+        (self.knowledge.lock()).merge(input, Source::Proposed, rules.bounds())
     }
 
     /// Returns the recorder of what happens to each span, and starts it with the first call.

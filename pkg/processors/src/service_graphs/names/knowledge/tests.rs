@@ -35,11 +35,11 @@ fn every_version_of_the_format_is_read() {
     format.check(1, &written(&sample())).unwrap();
     for (version, kept) in format.kept().unwrap() {
         let mut read = Knowledge::default();
-        read.merge(&kept[..], Source::Home, [Bound::NONE; 2])
+        read.merge(&kept[..], Source::Authoritative, [Bound::NONE; 2])
             .unwrap();
         assert_eq!(written(&read), written(&sample()), "{version}");
         let before = read.version();
-        read.merge(&kept[..], Source::Home, [Bound::NONE; 2])
+        read.merge(&kept[..], Source::Authoritative, [Bound::NONE; 2])
             .unwrap();
         assert_eq!(read.version(), before, "known things are no news");
     }
@@ -65,7 +65,7 @@ fn queues_and_databases_follow_all_that_earlier_versions_read() {
     let bytes = written(&knowledge);
     assert!(records(&bytes).starts_with(&records(&written(&sample()))));
     let mut read = Knowledge::default();
-    read.merge(&bytes[..], Source::Home, [Bound::NONE; 2])
+    read.merge(&bytes[..], Source::Authoritative, [Bound::NONE; 2])
         .unwrap();
     assert_eq!(written(&read), bytes);
     assert_eq!(
@@ -85,10 +85,10 @@ fn admitted(knowledge: &mut Knowledge, names: &str, minute: i64) -> String {
 
 fn exchange(home: &mut Knowledge, helper: &mut Knowledge) {
     let bounds = [Bound::NONE, TWO];
-    home.merge(&written(helper)[..], Source::Helper, bounds)
+    home.merge(&written(helper)[..], Source::Proposed, bounds)
         .unwrap();
     helper
-        .merge(&written(home)[..], Source::Home, bounds)
+        .merge(&written(home)[..], Source::Authoritative, bounds)
         .unwrap();
 }
 
@@ -152,7 +152,7 @@ fn changed_or_missing_bytes_are_noticed() {
         for damaged in [&changed[..], &bytes[..place]] {
             assert!(
                 Knowledge::default()
-                    .merge(damaged, Source::Home, [Bound::NONE; 2])
+                    .merge(damaged, Source::Authoritative, [Bound::NONE; 2])
                     .is_err(),
                 "{place}"
             );
