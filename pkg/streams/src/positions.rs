@@ -20,6 +20,9 @@ const MARGIN_MS: i64 = 10 * 60_000;
 /// The step in which the times up to which streams are complete advance, in milliseconds.
 const PROGRESS_STEP_MS: u64 = 5_000;
 
+/// The most generations of a stream that are kept beside the current one.
+const MAX_OTHER_GENERATIONS: usize = 8;
+
 /// The positions of one tenant. Its owner saves them together with the series, as one cut.
 #[derive(Debug, Default)]
 pub struct Positions {
@@ -34,6 +37,9 @@ pub struct Positions {
 struct Entry {
     saved: SavedStream,
     safe: Place,
+    /// The positions of other generations, the latest last. Readers that open a partition at the same time each make
+    /// one up, and push in turns. A mark that began again in the middle of the log would not be comparable.
+    others: Vec<(SavedStream, Place)>,
 }
 
 #[derive(Message)]
@@ -93,8 +99,11 @@ impl Positions {
         // The state around them has a checksum. Without positions, the floors of the readers apply.
         let streams = Saved::decode(exported).unwrap_or_default().streams;
         let entry = |saved: SavedStream| {
-            let safe = Place::default();
-            (saved.stream, Entry { saved, safe })
+            let entry = Entry {
+                saved,
+                ..Entry::default()
+            };
+            (saved.stream, entry)
         };
         Self {
             streams: streams.into_iter().map(entry).collect(),
@@ -129,7 +138,7 @@ impl Positions {
         until_ms: i64,
         max_backlog_ms: i64,
     ) -> Answer {
-        let Entry { saved, safe } = self.entry(push);
+        let Entry { saved, safe, .. } = self.entry(push);
         // No reader repeats records before the floor. A new tenant, or one without its state, would wait for them
         // forever.
         saved.counted = saved.counted.max(push.floor);
@@ -254,16 +263,19 @@ impl Positions {
                 }
             }
         }
-        let kept = self.streams.remove(&stream);
-        let mut entry = kept.filter(|it| is_kept(&it.saved)).unwrap_or_else(|| {
-            let saved = SavedStream {
-                stream,
-                mark: Some(Mark::default()),
-                ..SavedStream::default()
-            };
-            let safe = Place::default();
-            Entry { saved, safe }
-        });
+        let unread = SavedStream {
+            stream,
+            mark: Some(Mark::default()),
+            ..SavedStream::default()
+        };
+        let mut entry = match self.streams.remove(&stream) {
+            Some(entry) if is_kept(&entry.saved) => entry,
+            Some(entry) => entry.into_generation(origin.generation, unread),
+            None => Entry {
+                saved: unread,
+                ..Entry::default()
+            },
+        };
         let saved = &mut entry.saved;
         let since_ms = saved.origin.map(|origin| origin.since_ms);
         if (1..origin.since_ms).contains(&complete_ms) && since_ms != Some(origin.since_ms) {
@@ -285,6 +297,22 @@ impl Positions {
             .max(inherited.filter(|mark| *mark > saved.mark()));
         saved.is_replaced = false;
         self.streams.insert(stream, entry);
+    }
+}
+
+impl Entry {
+    /// Returns the entry of another generation: as it was left, or else `unread`.
+    fn into_generation(self, generation: i64, unread: SavedStream) -> Self {
+        let mut others = self.others;
+        let known = (others.iter()).position(|(saved, _)| saved.generation() == generation);
+        let (saved, safe) = known.map_or((unread, Place::default()), |index| others.remove(index));
+        others.push((self.saved, self.safe));
+        others.drain(..others.len().saturating_sub(MAX_OTHER_GENERATIONS));
+        Self {
+            saved,
+            safe,
+            others,
+        }
     }
 }
 
