@@ -75,7 +75,7 @@ struct Reader<'a> {
     doubtful_calls: Vec<(Source, Counts, f32)>,
 }
 
-/// What the spans of a service show, and its edges do not.
+/// The request and failure counts of a service from span metrics, to correct those of its edges.
 #[derive(Clone, Copy, Default)]
 struct Outcomes {
     /// Its requests, without those of jobs and consumers.

@@ -112,7 +112,7 @@ mod tests {
     use crate::ring::tests::generator;
     use placement::{MemberState, Role};
 
-    /// What gossip lists of one id, with its incarnation and token seed.
+    /// A node's state in gossip, with its incarnation and token seed.
     #[derive(Clone, Copy)]
     enum Listed {
         Alive(u64, u64),
