@@ -143,7 +143,7 @@ def main() -> None:
             compare_with_truth(page, truth)
             queries = point_and_click(page)
             use_the_keyboard(page)
-            page.close()
+        with visitor(chromium, url) as context:
             found = paths(open_all_links(context, "/"))
             pages = {"/", "/services", "/service", "/missing", "/tenants", "/tenant", "/send"}
             assert pages <= found, found

@@ -109,7 +109,7 @@ def main() -> None:
             use_the_keyboard(page)
             count_all_spans(page, spans)
             zoom(page)
-            page.close()
+        with visitor(chromium, url, rejections=(400,)) as context:
             found = paths(open_all_links(context, "/query"))
             assert {"/query", "/trace"} <= found, found
         with visitor(chromium, url, java_script_enabled=False) as context:

@@ -34,7 +34,7 @@ def find_the_pages(chromium: Browser, url: str) -> None:
         assert OTHER["service"] not in page.content()
     page.locator("main a").click()
     expect(page.locator("h1")).to_have_text("Needs attention")
-    page.close()
+    page.context.close()
 
 
 def main() -> None:
@@ -57,7 +57,8 @@ def main() -> None:
                 page.get_by_text("Open service page").click()
                 expect(page.locator("h1")).to_contain_text(name)
                 page.get_by_role("link", name="Map", exact=True).click()
-            page.close()
+                expect(page.locator("h1")).to_have_text("Service map")
+        with visitor(chromium, admin) as context:
             found = paths(open_all_links(context, page.url))
             assert {"/service", "/missing", "/tenant", "/choose-tenant"} <= found, found
 

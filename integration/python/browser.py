@@ -1,24 +1,49 @@
-"""A browser for the tests of the web pages, and checks that apply to every page."""
+"""A browser for the tests of the web pages, and checks that apply to every page.
+
+Close contexts, never single pages. Chromium ignores the request to close a page that is just committing a
+navigation, and `Page.close` then waits forever: https://github.com/microsoft/playwright/issues/42068.
+"""
 
 import os
 import re
 import shutil
+import signal
+import sys
 import time
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from urllib.parse import parse_qsl, urljoin, urlsplit
 
+import greenlet
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 
 from legibility import check_links
 
 PATIENCE_MS = 1000 * int(os.environ.get("SPANMILL_TEST_PATIENCE", "60"))
 PHONE_WIDTH = 360
+# Shorter than the timeouts of the harness and of nextest, which cannot say where a script waits.
+DEADLINE_SECONDS = 450
+
+
+def fail_at_deadline() -> None:
+    """Ends a script that hangs, and prints its stack. Several calls of Playwright have no timeout."""
+    # While the script waits, Playwright runs on another stack.
+    script = greenlet.getcurrent()
+
+    def fail(_signal, frame):
+        print(f"the script still runs after {DEADLINE_SECONDS} s, at:", file=sys.stderr)
+        traceback.print_stack(script.gr_frame or frame)
+        os._exit(1)
+
+    signal.signal(signal.SIGALRM, fail)
+    signal.alarm(DEADLINE_SECONDS)
 
 
 @contextmanager
 def browser() -> Iterator[Browser]:
     """Starts Chromium, from the `PATH`."""
+    fail_at_deadline()
     expect.set_options(timeout=PATIENCE_MS)
     with sync_playwright() as playwright:
         chromium = playwright.chromium.launch(executable_path=shutil.which("chromium"))
@@ -106,7 +131,8 @@ def open_all_links(context: BrowserContext, start: str) -> set[str]:
             target = urlsplit(urljoin(page.url, link))
             if target.netloc == urlsplit(page.url).netloc:
                 waiting.append(target._replace(scheme="", netloc="", fragment="").geturl())
-    page.close()
+    # Otherwise the last page would go on refreshing itself.
+    page.goto("about:blank")
     return seen
 
 
