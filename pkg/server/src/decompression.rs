@@ -76,6 +76,9 @@ const SNAPPY_FRAMES: &[u8] = b"\xff\x06\0\0sNaPpY";
 /// The logarithm of the largest window of gzip, in bytes.
 const WINDOW_BITS: u8 = 15;
 
+/// The output that gzip and zlib decode in one call, in bytes. It is filled with zeros first, and should stay in the cache.
+const INFLATE_STEP: usize = 256 << 10;
+
 /// The least output size to expect at first if the data does not declare one, in bytes.
 const MIN_GUESS: usize = 256 << 10;
 
@@ -152,19 +155,19 @@ impl Compressed {
         let data = &*self.data;
         Ok(match self.encoding {
             Encoding::Gzip => {
-                let (mut output, mut rest) = (self.output(limit), data);
+                let (mut output, mut length, mut rest) = (self.output(limit), 0, data);
                 // Several members can follow each other.
                 loop {
-                    rest = output.inflate(Decompress::new_gzip(WINDOW_BITS), rest)?;
+                    rest = output.inflate(Decompress::new_gzip(WINDOW_BITS), rest, &mut length)?;
                     if rest.is_empty() {
-                        break output.out.into();
+                        break output.truncated(length);
                     }
                 }
             }
             Encoding::Zlib => {
-                let mut output = self.output(limit);
-                output.inflate(Decompress::new(true), data)?;
-                output.out.into()
+                let (mut output, mut length) = (self.output(limit), 0);
+                output.inflate(Decompress::new(true), data, &mut length)?;
+                output.truncated(length)
             }
             Encoding::Snappy if data.starts_with(SNAPPY_FRAMES) => {
                 self.frames(snap::read::FrameDecoder::new(data), limit)?
@@ -264,29 +267,42 @@ impl Compressed {
 }
 
 impl LimitedOutput<'_> {
-    /// Decodes the stream at the start of `data` directly into the buffer, and returns the data after it.
+    /// Decodes the stream at the start of `data` into the buffer from `length` on, and advances `length`. Returns the
+    /// data after the stream.
     fn inflate<'d>(
         &mut self,
         mut decoder: Decompress,
         data: &'d [u8],
+        length: &mut usize,
     ) -> Result<&'d [u8], DecompressionError> {
-        let mut rest = data;
+        let (start, mut rest) = (*length, data);
         loop {
-            let status = decoder.decompress_vec(rest, &mut self.out, FlushDecompress::Finish);
-            let read = usize::try_from(decoder.total_in()).unwrap_or(usize::MAX);
-            rest = data.get(read..).unwrap_or_default();
-            let has_room = self.out.len() < self.out.capacity();
+            // `decompress_vec` would fill all spare capacity with zeros in each call, so once for each member of gzip.
+            let end = self.out.capacity().min(*length + INFLATE_STEP);
+            self.out.resize(end, 0);
+            let room = self.out.split_at_mut(*length).1;
+            let status = decoder.decompress(rest, room, FlushDecompress::Finish);
+            rest = data.get(decoder.total_in() as usize..).unwrap_or_default();
+            *length = start + decoder.total_out() as usize;
             // The decoder fills the buffer, which can be longer than the reservation and the limit.
-            self.reserve(self.out.len())?;
+            self.reserve(*length)?;
             if status.map_err(io::Error::from)? == Status::StreamEnd {
                 return Ok(rest);
             }
             // The decoder has stopped with room left, so it has run out of input.
-            if has_room {
+            if *length < end {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
-            self.reserve(self.out.len() + 1)?;
+            if *length == self.out.capacity() {
+                self.reserve(*length + 1)?;
+            }
         }
+    }
+
+    /// Returns the first `length` bytes.
+    fn truncated(mut self, length: usize) -> Bytes {
+        self.out.truncate(length);
+        self.out.into()
     }
 
     /// Makes room for a total of `needed` bytes.
@@ -303,7 +319,7 @@ impl LimitedOutput<'_> {
             let bytes = self.input.memory_bytes() + self.reserved + self.limit;
             self.input.memory.grow_to(bytes)?;
             self.reserved = self.limit;
-            let room = self.limit - self.out.len();
+            let room = self.limit.saturating_sub(self.out.len());
             self.out.reserve_exact(room);
         }
         Ok(())

@@ -212,6 +212,31 @@ fn several_gzip_members_are_one_message() {
     );
 }
 
+/// If each member cost as much as the room in the buffer, this would write 100 TB.
+#[test]
+fn many_gzip_members_cost_no_more_than_their_bytes() {
+    let members = gzip(b"ab").repeat(100_000);
+    let message = decompress_whole(Encoding::Gzip, &members, 1 << 30).unwrap();
+    assert!(message == b"ab".repeat(100_000));
+}
+
+#[test]
+fn messages_around_a_step_fit_exactly_into_their_limit() {
+    for length in [
+        INFLATE_STEP - 1,
+        INFLATE_STEP,
+        INFLATE_STEP + 1,
+        2 * INFLATE_STEP,
+    ] {
+        let data = Vec::from_iter(noise(1_000).into_iter().cycle().take(length));
+        for (encoding, sent) in [(Encoding::Gzip, gzip(&data)), (Encoding::Zlib, zlib(&data))] {
+            assert!(decompress_whole(encoding, &sent, length).unwrap() == data);
+            let too_long = decompress_whole(encoding, &sent, length - 1);
+            assert!(matches!(too_long, Err(DecompressionError::TooLarge { .. })));
+        }
+    }
+}
+
 #[test]
 fn damaged_and_truncated_data_is_corrupt() {
     let data = noise(5_000);
