@@ -18,8 +18,9 @@ use crate::table::{Resolved, Table};
 use crate::tables::{KeyVersions, TableId, Tables};
 use crate::update::{Applied, InvalidLabels, Update};
 
-/// The age in milliseconds at which a lane is merged, counted from its first row.
-const MERGE_AFTER_MS: i64 = 1_000;
+/// The age in milliseconds at which a lane is merged, counted from its first row. Readers merge lanes themselves.
+/// A merge has several cache misses for each row, and at low rates most rows have only a few spans.
+const MERGE_AFTER_MS: i64 = 5_000;
 /// The number of keys that a lane stores beyond twice the number of slots of the table. The keys
 /// are a cache, and many raw values can lead to one label set.
 const SPARE_KEYS: usize = 8 * 1024;
