@@ -66,6 +66,9 @@ PACKAGE       = spanmill-$(CURRENT_VERSION)-linux-$(firstword $(subst -, ,$(HOST
 dist-programs: BUILD = $(if $(filter no,$(PGO)),cargo zigbuild,operations/profile-guided/build.sh $(abspath $(TARGET_DIR)))
 # librdkafka's build reads only CC. With the compiler of this machine, it would use functions of a newer glibc.
 dist-programs: export CC = cargo-zigbuild zig cc -- -fno-sanitize=all -target $(subst -unknown,,$(HOST)).$(GLIBC)
+# With full RELRO, rustc calls functions of other crates through a table, which costs cache misses. The linker's flag
+# keeps that protection (docs/internals/adr/0067-cold-caches.md).
+dist-programs: export RUSTFLAGS += -Crelro-level=partial -Clink-arg=-Wl,-z,now
 dist-programs: $(TOOLS)/zigbuild/.installed
 	PATH=$(TOOLS)/zigbuild/bin:$$PATH $(BUILD) --locked --profile dist --target $(HOST).$(GLIBC) \
 	  -p spanmill -p spanmillctl -p spangen

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # package.sh NAME GLIBC PROGRAM...: packs programs with their configuration and documentation as
-# dist/NAME.tar.gz, with its checksum beside it. Fails if one of them needs a newer glibc.
+# dist/NAME.tar.gz, with its checksum beside it. Fails if one of them needs a newer glibc, or lacks full RELRO.
 set -euo pipefail
 name=$1 glibc=$2
 shift 2
@@ -10,6 +10,10 @@ source operations/packages/programs.sh
 needs=$(needed_glibc "$@")
 newest=$(printf '%s\n' "$needs" "$glibc" | sort -V | tail -n 1)
 [ "$newest" = "$glibc" ] || fail "the programs need glibc $needs, and are to run with $glibc"
+for program in "$@"; do
+  [[ $(readelf --wide --segments --dynamic "$program") == *GNU_RELRO*BIND_NOW* ]] ||
+    fail "$program lacks full RELRO: link it with -z relro -z now"
+done
 
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
