@@ -55,7 +55,7 @@ async fn contents_of_a_spool_are_reported_and_not_changed() {
         destinations: vec![DestinationProgress {
             key: destination_key("sink"),
             pending: 2,
-            oldest_pending_ms: Some(FIRST_MS),
+            oldest_pending_ms: Some(FIRST_MS + 1),
             delivered_ms: Some(FIRST_MS),
             shards: 1,
         }],

@@ -406,3 +406,27 @@ async fn stop_removes_delivered_samples_and_keeps_the_others() {
     last.flush().await;
     assert_eq!(destination.values(), [2.0]);
 }
+
+/// All samples share a segment. The pause before the outage is no lag either.
+#[tokio::test]
+async fn lag_is_the_age_of_the_oldest_undelivered_sample_before_and_after_a_restart() {
+    let clock = Clock::manual(point(620_000.0).timestamp_ms.unsigned_abs() * 1_000_000);
+    let (destination, url) = TestDestination::start([]).await;
+    let first = start_at(clock.clone(), vec![endpoint_of_ones(&url)], false);
+    let writer = first.writer("acme");
+    for time_ms in [15_000.0, 30_000.0] {
+        write_one(&writer, time_ms);
+    }
+    first.flush().await;
+    destination.set_rule(down);
+    for time_ms in [600_000.0, 615_000.0] {
+        write_one(&writer, time_ms);
+    }
+    assert_eq!(first.remote_write.lags(), [(id("acme"), 20_000)]);
+    drop(writer);
+
+    let directory = first.stop().await;
+    let next = start_in(directory, clock, vec![endpoint_of_ones(&url)], false);
+    let _writer = next.writer("acme");
+    assert_eq!(next.remote_write.lags(), [(id("acme"), 20_000)]);
+}
