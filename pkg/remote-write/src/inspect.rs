@@ -48,7 +48,7 @@ pub struct DestinationProgress {
     pub key: u64,
     /// Samples that are neither delivered nor dropped.
     pub pending: u64,
-    /// The time of the oldest of these, as precise as the segment, in milliseconds since the Unix
+    /// The time of the oldest of these, as precise as its record, in milliseconds since the Unix
     /// epoch; `None` if nothing is pending.
     pub oldest_pending_ms: Option<i64>,
     /// The time of the latest sample that was delivered, in milliseconds since the

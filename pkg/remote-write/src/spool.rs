@@ -11,7 +11,7 @@
 //! |---|---|
 //! | segments and their bounds | this file for all tenants, `tenant_spool.rs` for one; `recovery.rs` at the start |
 //! | writing | `append.rs` or `import.rs`, over `segment_writer.rs`; `memory_tail.rs` while the disk is full |
-//! | reading | `tailer.rs` |
+//! | reading | `tailer.rs`; `time_index.rs` for the age of pending samples |
 //! | formats, from the outside in | `segment.rs`, `record.rs`, `sample_records.rs`, `row_encoding.rs`; `dictionary.rs` and `definitions.rs` for label sets |
 //! | small files beside the segments | `cursor.rs`, `checked_file.rs` |
 
@@ -31,6 +31,7 @@ mod segment;
 mod segment_writer;
 pub(crate) mod tailer;
 mod tenant_spool;
+mod time_index;
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;

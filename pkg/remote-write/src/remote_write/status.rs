@@ -29,8 +29,8 @@ pub struct DestinationStatus {
     pub name: String,
     /// Samples in the spool that are neither acknowledged nor dropped.
     pub pending_samples: u64,
-    /// The age of the oldest of these in milliseconds. It is that of the segment, so maybe a
-    /// little more. 0 if nothing is pending.
+    /// The age of the oldest of these in milliseconds. It can be too high while a long backlog
+    /// is sent. 0 if nothing is pending.
     pub lag_ms: u64,
     /// Attempts that have failed since the last delivery.
     pub failures: u64,

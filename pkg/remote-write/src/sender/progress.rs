@@ -140,13 +140,23 @@ impl Progress {
         self.to_reread + self.in_batches + end.saturating_sub(self.completed_frontier())
     }
 
-    /// Returns the time of the oldest pending sample, as precise as its segment, in milliseconds
+    /// Returns the time of the oldest pending sample, as precise as its record, in milliseconds
     /// since the Unix epoch; `None` if there is none.
     pub(crate) fn oldest_pending_ms(&self, spool: &TenantSpool) -> Option<i64> {
         if self.pending(spool.extent().end) == 0 {
             return None;
         }
-        Some(spool.segment_at(self.completed_position()).ok()?.oldest_ms)
+        spool.time_at(self.completed_position())
+    }
+
+    /// Returns the time of the latest delivered sample, but at least the start of the first segment with pending
+    /// samples, in milliseconds since the Unix epoch; `None` if nothing is pending.
+    pub(crate) fn delivered_until_ms(&self, spool: &TenantSpool) -> Option<i64> {
+        if self.pending(spool.extent().end) == 0 {
+            return None;
+        }
+        let segment = spool.segment_at(self.completed_position()).ok()?;
+        Some(self.newest_ms.max(segment.oldest_ms))
     }
 
     /// Returns the frontier without a record that is still being read.

@@ -208,7 +208,7 @@ impl Queue {
             return self.metrics.pending(0, 0, 0);
         }
         let oldest_ms = progress.oldest_pending_ms(&self.spool).unwrap_or(now_ms);
-        let sent_ms = progress.newest_ms().max(oldest_ms);
+        let sent_ms = progress.delivered_until_ms(&self.spool).unwrap_or(now_ms);
         let lag_ms = extent.newest_ms.saturating_sub(sent_ms);
         self.metrics
             .pending(pending, now_ms.saturating_sub(oldest_ms), lag_ms);
@@ -394,9 +394,8 @@ impl Queue {
 
     /// Returns the age of the newest delivered sample in milliseconds; 0 if nothing is pending.
     fn delay_ms(&self, now_ms: i64) -> i64 {
-        let progress = self.progress();
-        let oldest_ms = progress.oldest_pending_ms(&self.spool).unwrap_or(now_ms);
-        now_ms.saturating_sub(progress.newest_ms().max(oldest_ms))
+        let sent_ms = self.progress().delivered_until_ms(&self.spool);
+        now_ms.saturating_sub(sent_ms.unwrap_or(now_ms))
     }
 
     /// Returns the last error while the destination fails or rejects samples.

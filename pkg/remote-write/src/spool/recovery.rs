@@ -10,6 +10,7 @@ use model::TenantId;
 use super::cursor::{self, Cursor, Found};
 use super::segment::{self, SegmentHead, SegmentReader};
 use super::tenant_spool::Segment;
+use super::time_index::TimeIndex;
 
 /// What is on disk of one tenant.
 #[derive(Clone, Debug)]
@@ -34,6 +35,15 @@ impl Recovered {
         let first = frontiers.next().unwrap_or(Some(0));
         let is_even = first.is_some() && frontiers.all(|frontier| frontier == first);
         is_even && self.segments.is_empty() && self.unreadable == 0
+    }
+
+    /// Returns the position before which every destination with a cursor has everything.
+    fn completed_position(&self) -> u64 {
+        let positions = self.cursors.iter().filter_map(|(_, found)| match found {
+            Found::Cursor(cursor) => cursor.shards.iter().copied().min(),
+            _ => None,
+        });
+        positions.min().unwrap_or(0)
     }
 }
 
@@ -98,13 +108,14 @@ pub(crate) fn recover_tenant(tenant: TenantId, directory: &Path) -> io::Result<R
         cursors: keys.into_iter().map(read).collect(),
         unreadable: 0,
     };
+    let completed = recovered.completed_position();
     // From the last to the first: which readable segment is the last one is known only then.
     for number in numbers.iter().rev() {
         let path = segment::path(directory, *number);
         let next = recovered.segments.last().map(|next| next.first);
         let mut later = recovered.segments.iter();
         let has_newest = later.all(|segment| segment.newest_ms == i64::MIN);
-        match inspect(&path, *number, next, has_newest) {
+        match inspect(&path, *number, next, has_newest, completed) {
             Ok(Some(segment)) => recovered.segments.push(segment),
             Ok(None) => recovered.unreadable += 1,
             Err(error) => {
@@ -123,12 +134,14 @@ pub(crate) fn recover_tenant(tenant: TenantId, directory: &Path) -> io::Result<R
 
 /// Reads the metadata of a segment, which is followed by one that starts at `next`; `None` if it
 /// has no valid record. With `has_newest`, it has the tenant's latest sample, whose exact time is
-/// read from the records: the modification time of a file lags behind.
+/// read from the records: the modification time of a file lags behind. The records are also read
+/// if delivery has stopped inside the segment, at the position `completed`.
 fn inspect(
     path: &Path,
     number: u64,
     next: Option<u64>,
     has_newest: bool,
+    completed: u64,
 ) -> io::Result<Option<Segment>> {
     let file = File::open(path)?;
     let metadata = file.metadata()?;
@@ -172,21 +185,36 @@ fn inspect(
         bytes,
         newest_ms: modified_ms,
         oldest_ms: modified_ms,
+        times: TimeIndex::default(),
         definitions: None,
         tail: None,
     };
     if let Some(record) = reader.next(bytes)? {
         segment.oldest_ms = record.header.newest_ms;
     }
+    segment.times.forget_before(completed);
     if has_newest {
-        segment.newest_ms = i64::MIN;
-        reader.seek(0);
-        while let Some(record) = reader.next(bytes)? {
-            segment.end = segment.end.max(record.header.end());
-            segment.newest_ms = segment.newest_ms.max(record.header.newest_ms);
-        }
+        (segment.end, segment.newest_ms) = index_records(&mut reader, &mut segment)?;
+    } else if first < completed && completed < segment.end {
+        // Only the lag depends on this, so an error must not cost the segment. The sender reports it.
+        let _ = index_records(&mut reader, &mut segment);
     }
     Ok(Some(segment))
+}
+
+/// Fills the time index of a segment. Returns its end position and the time of its latest sample.
+fn index_records(reader: &mut SegmentReader, segment: &mut Segment) -> io::Result<(u64, i64)> {
+    let (mut end, mut newest_ms) = (segment.end, i64::MIN);
+    reader.seek(0);
+    while let Some(record) = reader.next(segment.bytes)? {
+        let header = &record.header;
+        end = end.max(header.end());
+        newest_ms = newest_ms.max(header.newest_ms);
+        if header.samples > 0 {
+            segment.times.add(header.end(), header.newest_ms);
+        }
+    }
+    Ok((end, newest_ms))
 }
 
 #[cfg(test)]
@@ -209,6 +237,7 @@ mod tests {
             bytes: 40,
             newest_ms: 0,
             oldest_ms: 0,
+            times: TimeIndex::default(),
             definitions: None,
             tail: None,
         };

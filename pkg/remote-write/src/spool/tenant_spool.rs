@@ -17,6 +17,7 @@ use super::memory_tail::{MemoryTail, TailMemory};
 use super::record::{Kind, NewRecord};
 use super::segment;
 use super::segment_writer::{OpenSegment, WriterState};
+use super::time_index::TimeIndex;
 
 /// The longest wait for the writer. If it takes longer, the disk hangs.
 const WAIT: Duration = Duration::from_secs(30);
@@ -81,6 +82,8 @@ pub(crate) struct Segment {
     pub(crate) newest_ms: i64,
     /// The time of its first sample.
     pub(crate) oldest_ms: i64,
+    /// The times of its undelivered records; empty if recovery has not read them.
+    pub(super) times: TimeIndex,
     /// The offsets of its records of definitions; `None` if an earlier process wrote the segment.
     pub(crate) definitions: Option<Vec<u64>>,
     /// The bytes that the disk has rejected; `None` if an earlier process wrote the segment.
@@ -174,6 +177,14 @@ impl TenantSpool {
         segment.cloned().ok_or(state.position)
     }
 
+    /// Returns the time of the record with a position, in milliseconds since the Unix epoch. If the index lacks
+    /// it, returns that of the segment's first record.
+    pub(crate) fn time_at(&self, position: u64) -> Option<i64> {
+        let state = self.state.lock();
+        let segment = state.segments.iter().find(|it| it.end > position)?;
+        Some(segment.times.time_at(position).unwrap_or(segment.oldest_ms))
+    }
+
     /// Returns how many bytes of a segment can be read, and the end position of the spool if it is
     /// the last segment; `None` if it was removed.
     pub(crate) fn readable(&self, number: u64) -> Option<(u64, Option<u64>)> {
@@ -218,6 +229,9 @@ impl TenantSpool {
                 .is_some_and(|segment| segment.end <= position)
         {
             self.remove_first(&mut state);
+        }
+        if let Some(first) = state.segments.front_mut() {
+            first.times.forget_before(position);
         }
     }
 
@@ -408,6 +422,7 @@ impl TenantSpool {
             bytes,
             newest_ms: i64::MIN,
             oldest_ms: i64::MIN,
+            times: TimeIndex::default(),
             definitions: Some(Vec::new()),
             tail: Some(Arc::clone(&tail)),
         });
@@ -451,6 +466,9 @@ impl TenantSpool {
             segment.newest_ms = segment.newest_ms.max(written.newest_ms);
             if segment.oldest_ms == i64::MIN {
                 segment.oldest_ms = written.newest_ms;
+            }
+            if written.samples > 0 {
+                segment.times.add(position, written.newest_ms);
             }
             if written.kind == Kind::Definitions
                 && let Some(definitions) = &mut segment.definitions
