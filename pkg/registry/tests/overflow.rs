@@ -578,3 +578,28 @@ fn forall_histories_the_cap_holds_and_no_failure_is_lost() {
         assert_eq!(tenant.registry.active(), Default::default(), "seed {seed}");
     }
 }
+
+/// Overflow series can lack their histograms, and an edge without failures has no series for them.
+#[test]
+fn only_series_that_the_destination_had_count_as_ended() {
+    let mut tenant = Tenant::with_limit(1_000);
+    tenant.call("shop", "bank", "/pay", false);
+    tenant.fill();
+    for number in 0..200 {
+        tenant.span(&format!("s{number}"), "/", "unset");
+    }
+    tenant.collect();
+    let series = tenant.collect();
+    assert!(tenant.destination.overflow("latency_count") < tenant.destination.overflow("calls"));
+
+    let now_ms = tenant.now_ms + INTERVAL_MS;
+    let last = Collection {
+        now_ms,
+        zero_ms: now_ms - 2,
+        exemplars_from_ms: 0,
+        idle_since_ms: now_ms - STALE_MS,
+        consumers: &[Consumer::RemoteWrite],
+    };
+    let stats = tenant.registry.collect_last(last, &mut tenant.destination);
+    assert_eq!((stats.ended, tenant.destination.live.len()), (series, 0));
+}
