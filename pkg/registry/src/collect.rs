@@ -53,6 +53,8 @@ pub struct CollectStats {
     pub series: u64,
     /// The number of series that ended with a staleness marker.
     pub ended: u64,
+    /// Whether label sets or histograms were removed. Those that never had a sample get no staleness marker.
+    pub has_removals: bool,
     /// The number of label sets with series that begin at 0 in the next collection, without a further span.
     pub postponed: u64,
 }
@@ -107,7 +109,7 @@ impl<'a> Collection<'a> {
         }
         let mut tables = tables.lock();
         tables.collected_ms = self.now_ms;
-        if run.stats.ended > 0 {
+        if run.stats.has_removals {
             tables.key_versions.removals += 1;
         }
         run.stats
@@ -215,9 +217,9 @@ impl<S: SampleSink> Run<'_, S> {
                     .queues
                     .filter(|it| !(is_idle && it.have_shown(table, slot))),
             };
-            self.endings.write(ending, table, number, self.sink)?;
+            self.stats.ended += self.endings.write(ending, table, number, self.sink)?;
             table.end(number, limiter);
-            self.stats.ended += table.schema.series();
+            self.stats.has_removals = true;
         } else if slot.head.state == SlotState::Active {
             // An admitted slot has its first counts in a lane, so it has no value to write yet.
             self.write_samples(table.slots.get_mut(number)?, &table.schema);
@@ -294,21 +296,19 @@ impl<S: SampleSink> Run<'_, S> {
     /// Ends the histograms that an overflow slot has lost.
     fn end_omitted_histograms(&mut self, table: &mut Table, number: u32) -> Option<()> {
         let slot = table.slots.get(number)?;
-        let is_lost = |column: &&Column| {
+        let is_lost = |column: &Column| {
             slot.head.omits(column) && column.parts().any(|part| slot.is_collected(column, part))
         };
-        let lost = table.schema.histograms().filter(is_lost);
-        let series: u64 = lost.map(|column| column.series).sum();
-        if series > 0 {
+        if table.schema.histograms().any(is_lost) {
             let ending = Ending {
                 last_values: Some(self.times.reader(self.times.now_ms - 1)),
                 now_ms: self.times.now_ms,
                 only_histograms: true,
                 queues: self.queues,
             };
-            self.endings.write(ending, table, number, self.sink)?;
+            self.stats.ended += self.endings.write(ending, table, number, self.sink)?;
             table.slots.get_mut(number)?.clear_histograms(&table.schema);
-            self.stats.ended += series;
+            self.stats.has_removals = true;
         }
         Some(())
     }

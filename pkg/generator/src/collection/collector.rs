@@ -43,6 +43,8 @@ pub(crate) enum CollectionKind {
 pub(crate) struct Collected {
     /// The number of series that ended.
     pub(crate) ended: u64,
+    /// Whether anything was removed from the registry, with or without a staleness marker.
+    pub(crate) has_removals: bool,
     /// The samples, if the [`CollectionKind`] holds them back from the spool.
     pub(crate) held: Vec<HeldSamples>,
 }
@@ -207,6 +209,7 @@ impl Collector {
             loop {
                 let stats = self.write_samples(source, ends, &mut output, metrics);
                 collected.ended += stats.ended;
+                collected.has_removals |= stats.has_removals;
                 // A series that continues can wait for the next collection. One that ends cannot, because no state
                 // has it.
                 if stats.postponed == 0 || !(ends || source.registry.has_pending_changes()) {

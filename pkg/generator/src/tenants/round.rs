@@ -23,6 +23,7 @@ pub(crate) struct Round {
     has_collected: bool,
     /// The number of series that have ended.
     ended: u64,
+    has_removals: bool,
     /// Oldest first.
     samples: Vec<HeldSamples>,
     scrapes: Vec<SyncSender<SafeState>>,
@@ -72,6 +73,7 @@ impl Round {
             is_collection: is_due || has_collected,
             has_collected,
             ended: collected.ended,
+            has_removals: collected.has_removals,
             samples: collected.held,
             scrapes,
             safe: SafeState {
@@ -108,6 +110,11 @@ impl Round {
 
     pub(crate) fn has_samples(&self) -> bool {
         !self.samples.is_empty()
+    }
+
+    /// Returns whether the collection has removed anything from the registry.
+    pub(crate) fn has_removals(&self) -> bool {
+        self.has_removals
     }
 
     /// Returns the number of series that have ended.

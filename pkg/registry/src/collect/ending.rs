@@ -77,14 +77,14 @@ impl Endings {
         !self.waiting.is_empty() && self.waiting.contains(&key(labels(), column, part))
     }
 
-    /// Writes the end of a slot's series. `None` is a broken invariant.
+    /// Writes the end of a slot's series, and returns the number of staleness markers. `None` is a broken invariant.
     pub(super) fn write(
         &self,
         ending: Ending<'_>,
         table: &mut Table,
         number: u32,
         sink: &mut impl SampleSink,
-    ) -> Option<()> {
+    ) -> Option<u64> {
         if let Some(queues) = ending.queues {
             ending.queue_last_values(queues, table, table.slots.get(number)?);
         }
@@ -98,7 +98,7 @@ impl Endings {
             .removed_buckets
             .iter()
             .filter(|(bit, _)| moved & bit != 0);
-        let mut has_labels = false;
+        let (mut has_labels, mut markers) = (false, 0);
         for column in ending.columns(&table.schema) {
             let mut parts = column
                 .parts()
@@ -117,17 +117,18 @@ impl Endings {
             }
             sink.metric(column.metric.metadata());
             for part in parts {
-                write_markers(column, part, ending.now_ms, sink);
+                markers += write_markers(column, part, ending.now_ms, sink);
             }
             for (_, le) in buckets {
                 sink.series(column.bucket(le), &[Point::stale(ending.now_ms)], None);
+                markers += 1;
             }
         }
         // A late push can restart the slot, and these buckets must not end again.
         if let Some(moved) = table.moved.get_mut(number as usize) {
             *moved = 0;
         }
-        Some(())
+        Some(markers)
     }
 }
 
@@ -190,10 +191,11 @@ fn parts_with_values(slot: Slot<'_>, column: &Column) -> Vec<Part> {
         .collect()
 }
 
-/// Writes a staleness marker for each series of a part of a metric.
-fn write_markers(column: &Column, part: Part, now_ms: i64, sink: &mut impl SampleSink) {
+/// Writes a staleness marker for each series of a part of a metric. Returns their number.
+fn write_markers(column: &Column, part: Part, now_ms: i64, sink: &mut impl SampleSink) -> u64 {
     if part == Part::Native {
-        return sink.histogram(&column.metric.name, &[HistogramSample::stale(now_ms)], &[]);
+        sink.histogram(&column.metric.name, &[HistogramSample::stale(now_ms)], &[]);
+        return 1;
     }
     let stale = [Point::stale(now_ms)];
     for le in &column.le {
@@ -206,4 +208,5 @@ fn write_markers(column: &Column, part: Part, now_ms: i64, sink: &mut impl Sampl
     for name in names {
         sink.series(Series { name, le: None }, &stale, None);
     }
+    (column.le.len() + names.len()) as u64
 }

@@ -92,7 +92,7 @@ impl Instance {
         let has_changed = files.saved != Some(after)
             || is_collection
                 && (files.collected != Some(after)
-                    || round.ended() > 0
+                    || round.has_removals()
                     || self.positions.lock().has_unsaved());
         if has_changed || round.has_scrapes() {
             let cut = self.cut(Purpose::File);
