@@ -54,15 +54,26 @@ pub enum Connection {
 }
 
 /// The requests of a source in some time.
+///
+/// This is a union whose tag is the [`Source`]. A side that has no durations for a source holds a plain count,
+/// because a further field would enlarge every interval in memory and in the saved format. Use these methods for it:
+///
+/// | Source | `client` | `server` |
+/// |---|---|---|
+/// | spans | [`with_unserved_spans`](Self::with_unserved_spans) | empty |
+/// | requests | [`with_gateway_errors`](Self::with_gateway_errors) | empty |
+/// | endpoint | [`with_waits`](Self::with_waits) | durations |
+/// | call of a database | durations | [`with_refusals`](Self::with_refusals) |
+/// | other call | durations | durations |
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Counts {
     /// The number of requests.
     pub requests: f32,
     /// The number of failed requests.
     pub failed: f32,
-    /// The durations that the caller measured.
+    /// The durations that the caller measured, or a plain count if the source is no call.
     pub client: Timing,
-    /// The durations that the called side measured.
+    /// The durations that the called side measured. For a database, the number of queries that it did not refuse.
     pub server: Timing,
 }
 
@@ -158,6 +169,16 @@ impl Counts {
         self
     }
 
+    /// Returns the number of [`with_gateway_errors`](Self::with_gateway_errors).
+    pub(crate) fn gateway_errors(&self) -> f32 {
+        self.client.count
+    }
+
+    /// Returns the number of [`with_unserved_spans`](Self::with_unserved_spans).
+    pub(crate) fn unserved_spans(&self) -> f32 {
+        self.client.count
+    }
+
     /// Returns the number of [`with_waits`](Self::with_waits).
     pub(crate) fn waits(&self) -> f32 {
         self.client.count
@@ -168,8 +189,7 @@ impl Counts {
         self.client.count - self.server.count
     }
 
-    /// Returns the number of calls without a server span. For [`Source::Requests`], these are the gateway errors, and
-    /// for [`Source::Spans`] the unserved spans.
+    /// Returns the number of calls without a server span.
     pub(crate) fn unanswered(&self) -> f32 {
         self.client.count - self.server.count
     }

@@ -69,7 +69,8 @@ pub(super) fn of_tenant(graph: &Graph<'_>, input: &Input<'_>) -> Option<Candidat
 /// Returns whether some spans are those of a job: its service usually has neither server nor consumer spans.
 fn is_job(spans: &Signal<'_>) -> bool {
     let usual = &spans.history.usual.counts;
-    matches!(spans.source, Source::Spans { .. }) && usual.unanswered() >= JOB_SHARE * usual.requests
+    matches!(spans.source, Source::Spans { .. })
+        && usual.unserved_spans() >= JOB_SHARE * usual.requests
 }
 
 /// Returns whether the steady spans of a tenant have just stopped. It is too early to call that a problem.
@@ -154,7 +155,7 @@ fn of_backend(node: &Node<'_>, graph: &Graph<'_>, input: &Input<'_>) -> Option<C
             && is_steady(call, input)
             && requests.is_raised(Symptom::Failures)
             && lacks_backend(proxy, requests, call, input);
-        is_witness.then_some((proxy.name, requests.now.unanswered()))
+        is_witness.then_some((proxy.name, requests.now.gateway_errors()))
     })?;
     let reached = graph.with_callers(node.name, |call| {
         call.source.detail() == proxy || call.is_raised(Symptom::Failures)
@@ -191,10 +192,10 @@ fn lacks_backend(
     // A service can pass on the status of a failed call, and then skips its later calls.
     let failing = going.iter().filter(|it| it.is_raised(Symptom::Failures));
     let passed_on: f32 = failing.map(|it| it.harm(Symptom::Failures, &it.now)).sum();
-    let mut errors = requests.now.unanswered();
+    let mut errors = requests.now.gateway_errors();
     if passed_on > 0.0 {
         // Calls without an answer are counted later than the requests that made them.
-        errors = errors.min(requests.earlier.unanswered()) - passed_on;
+        errors = errors.min(requests.earlier.gateway_errors()) - passed_on;
     }
     let missing = stopped.into_iter().chain([call]);
     is_demand(errors, missing.map(|it| expected(it, input)).sum())
