@@ -124,7 +124,7 @@ tools: test-tools $(VENV)/.lint-installed $(LINT)/node_modules/.installed ## Get
 	@$(FETCH) cargo-audit cargo-deny shellcheck
 	@$(FETCH) actionlint || true
 
-# Test slots. Most tests take two (.config/nextest.toml).
+# Test slots. Busy tests take two (.config/nextest.toml).
 TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
 TEST_PROFILE := default
 RUN_TESTS     = SPANMILL_BIN_DIR=$(TARGET_DIR)/debug NEXTEST_TEST_THREADS=$(TEST_THREADS) \
@@ -137,24 +137,22 @@ test: test-tools test-programs ## Get what the tests need, and run them; with TE
 
 test-quick: test-programs ## Run the tests that need only Rust (.config/nextest.toml lists the others).
 	@$(FETCH) cargo-nextest
-	@# Smaller loads (integration/src/quick.rs), 25 simulated clusters instead of 500, and 64 cases for each
+	@# Smaller loads (integration/src/quick.rs), 25 seeds for each simulation, and 64 cases for each
 	@# property test instead of 256.
 	SPANMILL_QUICK_TESTS=1 SPANMILL_SIMULATION_SEEDS=0..25 PROPTEST_CASES=64 $(RUN_TESTS) --profile quick
 
-# A random seed, beyond the 500 that the simulations of `make test` have.
+# A random seed, beyond those of `make test`.
 ifndef SEED
 SEED := $(shell echo $$((500 + 32768 * RANDOM + RANDOM)))
 endif
 
 test-full: FUZZ_SECONDS = 20
-test-full: full-test-tools test-programs doc ## Run `make test` and what is slow: upgrades, packages, Kubernetes, fuzzing, cargo doc, and a random SEED.
+test-full: full-test-tools test-programs doc ## Run all tests with a random SEED, also the slow ones (upgrades, packages, Kubernetes); fuzzing; cargo doc.
 	@echo "== seed $(SEED): \`make test-full SEED=$(SEED)\` repeats this run"
 	$(MAKE) --no-print-directory fuzz FUZZ_SECONDS=$(FUZZ_SECONDS) SEED=$(SEED)
-	@echo "== simulations and property tests with seed $(SEED)"
-	PROPTEST_RNG_SEED=$(SEED) SPANMILL_SIMULATION_SEEDS=$(SEED)..$$(($(SEED) + 500)) \
-	  $(RUN_TESTS) --no-fail-fast --status-level slow --filterset 'not package(spanmill-integration)'
 	@# Last, so that the output ends with the list of skipped tests.
-	$(MAKE) --no-print-directory test TEST_PROFILE=full
+	PROPTEST_RNG_SEED=$(SEED) SPANMILL_SIMULATION_SEEDS=$(SEED)..$$(($(SEED) + 500)) \
+	  $(MAKE) --no-print-directory test TEST_PROFILE=full
 	@echo "make test-full passed with seed $(SEED)"
 
 # The steps, in order. Tests come last, so that their summary is at the end of the output.
@@ -241,7 +239,7 @@ soak-tenants: test-programs $(if $(PROGRAMS),,dist-programs) ## Measure how much
 	SPANMILL_BIN_DIR=$(abspath $(or $(PROGRAMS),$(DIST_BIN))) $(TARGET_DIR)/debug/soak $(SOAK_ARGS)
 
 simulate: SIMULATION_SEEDS ?= 500..5000
-simulate: ## Simulate clusters with SIMULATION_SEEDS (500..5000); `make test` runs up to 500.
+simulate: ## Simulate clusters with SIMULATION_SEEDS (500..5000).
 	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-node -p spanmill-ring \
 	  --test simulation -- --nocapture every_
 	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-generator --lib whatever_happens

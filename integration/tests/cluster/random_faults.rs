@@ -1,7 +1,7 @@
 //! Chaos test: rounds of two random faults at a time, under load, judged by a real Prometheus. Only a crash may lose
 //! spans without a report, and samples continue while most voters work.
 //!
-//! `make test` runs two fixed rounds. `make soak-faults` runs rounds for `SPANMILL_SOAK_DURATION`.
+//! `make test-full` runs two fixed rounds. `make soak-faults` runs rounds for `SPANMILL_SOAK_DURATION`.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

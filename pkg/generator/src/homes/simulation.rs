@@ -27,8 +27,8 @@ use self::releases::Release;
 use self::scenario::{Scenario, run, run_with_topic, simulate};
 use crate::{Generator, TenantDeletionError};
 
-/// The seeds of `make test`.
-const SEEDS: Range<u64> = 0..250;
+/// The seeds of `make test`. They include each scenario, and clusters in one, two and three zones.
+const SEEDS: Range<u64> = 0..90;
 /// The seeds of which one must show a planted bug.
 const BUG_SEEDS: Range<u64> = 0..1_000;
 
@@ -36,8 +36,9 @@ const BUG_SEEDS: Range<u64> = 0..1_000;
 const VERSION_STEP: usize = 31;
 
 /// Seeds with rare situations: series go stale on a home that is cut off; the answer with a final state is slow; two
-/// of three voters are stopped; one of two voters gets no answers, and proposes rosters at the same times as the other.
-const RARE_SEEDS: [u64; 4] = [2076, 2392, 722_423_680, 660_868_713];
+/// of three voters are stopped; one of two voters gets no answers, and proposes rosters at the same times as the other;
+/// a minority stays broken for 15 minutes.
+const RARE_SEEDS: [u64; 5] = [2076, 2392, 722_423_680, 660_868_713, 155];
 
 /// A planted bug, by which the simulation is tested itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -36,7 +36,7 @@ use crate::world::Bug;
 
 /// The default seeds.
 const SEEDS: Range<u64> = 0..500;
-/// The number of tests among which the seeds are divided, so that they run in parallel.
+/// The number of tests among which the seeds are divided, so that they run in parallel. `make test` runs the first.
 const TEST_COUNT: u64 = 5;
 /// The seeds among which each planted bug has to be found.
 const SEEDS_FOR_A_BUG: Range<u64> = 200..300;
@@ -70,7 +70,7 @@ fn every_span_is_accounted_for_whatever_happens_5() {
 fn every_span_is_accounted_for(part: u64) {
     if let Ok(seed) = std::env::var("SPANMILL_SIMULATION_SEED") {
         let seed = seed.parse().unwrap();
-        if seed % TEST_COUNT == part {
+        if part == 0 {
             print_log(seed);
         }
         return;

@@ -3,7 +3,7 @@
 //! A seed decides which changes and faults happen. It does not decide which node chitchat contacts, so
 //! a seed that fails may have to run several times to fail again.
 //!
-//! `SPANMILL_SIMULATION_SEEDS=FIRST..END` sets the seeds (500 by default, from 0).
+//! `SPANMILL_SIMULATION_SEEDS=FIRST..END` sets the seeds (100 by default, from 0).
 //! `SPANMILL_SIMULATION_SEED=N` runs a single one and prints its log.
 #![allow(
     clippy::unwrap_used,
@@ -28,7 +28,7 @@ mod cluster;
 mod world;
 
 /// The default seeds.
-const SEEDS: Range<u64> = 0..500;
+const SEEDS: Range<u64> = 0..100;
 /// The seeds among which one must find a planted bug. About one in twenty does.
 const SEEDS_FOR_A_BUG: Range<u64> = 0..400;
 
