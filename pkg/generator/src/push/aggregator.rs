@@ -81,7 +81,7 @@ impl Aggregator {
         }
         if self.config.service_graphs.relabel_configs != next.config.service_graphs.relabel_configs
         {
-            next.edges.free_places();
+            next.edges.rename_places_on_next_use();
         }
         next
     }

@@ -199,7 +199,7 @@ impl EdgeStore {
 
     /// Notes a change of the rules of relabelling. With their first use, each place moves to the new name of its node.
     /// That frees the places of the names that the rules join, and no others.
-    pub fn free_places(&self) {
+    pub fn rename_places_on_next_use(&self) {
         self.knowledge.lock().renamed_by = Some(LaneKey::default());
         self.period.fetch_add(1, Ordering::Relaxed);
     }

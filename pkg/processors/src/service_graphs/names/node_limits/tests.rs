@@ -94,7 +94,7 @@ impl Tenant {
     }
 
     fn edit(&mut self, rules: usize) {
-        self.store.free_places();
+        self.store.rename_places_on_next_use();
         self.rules = rules;
     }
 
