@@ -57,6 +57,9 @@ struct LimitedOutput<'a> {
     input: &'a Compressed,
 }
 
+/// A reader that fails at its end. The decoder of LZ4 takes the end of its input for the end of the frame.
+struct CompleteInput<'a>(&'a [u8]);
+
 /// The error name of zstd for an output buffer that is too small.
 const ZSTD_OUTPUT_FULL: &str = "Destination buffer is too small";
 
@@ -72,6 +75,9 @@ pub(crate) const ACCEPTED: &str = "identity, gzip, deflate, zstd, snappy, lz4";
 
 /// The first bytes of Snappy in frames. Other data is one block. Clients call both `snappy`.
 const SNAPPY_FRAMES: &[u8] = b"\xff\x06\0\0sNaPpY";
+
+/// The first bytes of LZ4's legacy format, which has blocks of 8 MiB and no end mark.
+const LZ4_LEGACY: &[u8] = b"\x02\x21\x4c\x18";
 
 /// The logarithm of the largest window of gzip, in bytes.
 const WINDOW_BITS: u8 = 15;
@@ -172,7 +178,10 @@ impl Compressed {
             Encoding::Snappy if data.starts_with(SNAPPY_FRAMES) => {
                 self.frames(snap::read::FrameDecoder::new(data), limit)?
             }
-            Encoding::Lz4 => self.frames(lz4_flex::frame::FrameDecoder::new(data), limit)?,
+            Encoding::Lz4 if data.is_empty() || data.starts_with(LZ4_LEGACY) => {
+                self.frames(lz4_flex::frame::FrameDecoder::new(data), limit)?
+            }
+            Encoding::Lz4 => self.lz4_frame(limit)?,
             // Neither decoder writes to a `LimitedOutput`, and Snappy would allocate any declared size.
             Encoding::Zstd | Encoding::Snappy if self.declared_size() > Some(limit) => {
                 return Err(DecompressionError::TooLarge { limit });
@@ -212,14 +221,13 @@ impl Compressed {
     /// decoder of LZ4. The `BD` byte of its header has their size:
     /// <https://github.com/lz4/lz4/blob/dev/doc/lz4_Frame_format.md>.
     fn memory_bytes(&self) -> usize {
-        const LARGEST_BLOCK: usize = 4 << 20;
-
         let block = match (self.encoding, self.data.get(5)) {
+            (Encoding::Lz4, _) if self.data.starts_with(LZ4_LEGACY) => 8 << 20,
             // The codes 4 to 7 stand for 64 KiB, 256 KiB, 1 MiB and 4 MiB.
             (Encoding::Lz4, Some(descriptor)) => 1 << (8 + 2 * (descriptor >> 4 & 7)),
             _ => 0,
         };
-        self.data.len() + 3 * LARGEST_BLOCK.min(block)
+        self.data.len() + 3 * block
     }
 
     /// Creates a buffer with room for the expected size.
@@ -242,6 +250,18 @@ impl Compressed {
         let mut output = self.output(limit);
         io::copy(&mut decoder, &mut output)?;
         Ok(output.out.into())
+    }
+
+    /// Decodes exactly one frame. Each further one would make the decoder clear up to 4 MiB, however short it is.
+    fn lz4_frame(&self, limit: usize) -> io::Result<Bytes> {
+        let mut input = CompleteInput(&self.data);
+        let message = self.frames(lz4_flex::frame::FrameDecoder::new(&mut input), limit)?;
+        match input.0 {
+            [] => Ok(message),
+            _ => Err(io::Error::other(
+                "data follows the first frame: send one frame",
+            )),
+        }
     }
 
     fn zstd(&self, limit: usize) -> Result<Vec<u8>, DecompressionError> {
@@ -336,6 +356,15 @@ impl Write for LimitedOutput<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+impl io::Read for CompleteInput<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        match self.0 {
+            [] if !out.is_empty() => Err(io::Error::other("the frame is cut off")),
+            _ => self.0.read(out),
+        }
     }
 }
 

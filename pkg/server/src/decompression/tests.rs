@@ -238,6 +238,16 @@ fn messages_around_a_step_fit_exactly_into_their_limit() {
 }
 
 #[test]
+fn part_of_an_lz4_message_is_never_accepted() {
+    let frame = lz4(b"some spans");
+    let twice = frame.repeat(2);
+    for length in 1..=twice.len() {
+        let message = decompress_whole(Encoding::Lz4, &twice[..length], 1 << 20);
+        assert_eq!(message.is_ok(), length == frame.len(), "{length}");
+    }
+}
+
+#[test]
 fn damaged_and_truncated_data_is_corrupt() {
     let data = noise(5_000);
     for (encoding, compressed) in [
