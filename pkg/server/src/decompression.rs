@@ -3,7 +3,7 @@
 //! A small compressed body can become very long (a "zip bomb"). So the memory for the result is
 //! reserved before it is used, and decompression stops at the limit.
 
-use std::io::{self, Write};
+use std::io::{self, BufRead as _, Write};
 
 use bytes::Bytes;
 use flate2::{Decompress, FlushDecompress, Status};
@@ -56,9 +56,6 @@ struct LimitedOutput<'a> {
     limit: usize,
     input: &'a Compressed,
 }
-
-/// A reader that fails at its end. The decoder of LZ4 takes the end of its input for the end of the frame.
-struct CompleteInput<'a>(&'a [u8]);
 
 /// The error name of zstd for an output buffer that is too small.
 const ZSTD_OUTPUT_FULL: &str = "Destination buffer is too small";
@@ -254,14 +251,17 @@ impl Compressed {
 
     /// Decodes exactly one frame. Each further one would make the decoder clear up to 4 MiB, however short it is.
     fn lz4_frame(&self, limit: usize) -> io::Result<Bytes> {
-        let mut input = CompleteInput(&self.data);
-        let message = self.frames(lz4_flex::frame::FrameDecoder::new(&mut input), limit)?;
-        match input.0 {
-            [] => Ok(message),
-            _ => Err(io::Error::other(
-                "data follows the first frame: send one frame",
-            )),
+        // The decoder reports the end of its input, an empty block and the end of the frame in the same way.
+        if lz4_frame_length(&self.data) != Some(self.data.len()) {
+            return Err(io::Error::other("the data must be exactly one whole frame"));
         }
+        let mut decoder = lz4_flex::frame::FrameDecoder::new(&*self.data);
+        let mut output = self.output(limit);
+        while !decoder.get_ref().is_empty() {
+            let length = output.write(decoder.fill_buf()?)?;
+            decoder.consume(length);
+        }
+        Ok(output.out.into())
     }
 
     fn zstd(&self, limit: usize) -> Result<Vec<u8>, DecompressionError> {
@@ -359,13 +359,19 @@ impl Write for LimitedOutput<'_> {
     }
 }
 
-impl io::Read for CompleteInput<'_> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        match self.0 {
-            [] if !out.is_empty() => Err(io::Error::other("the frame is cut off")),
-            _ => self.0.read(out),
-        }
+/// Returns the length of the LZ4 frame at the start of `data`, by its headers; `None` if it has no end mark.
+fn lz4_frame_length(data: &[u8]) -> Option<usize> {
+    const IS_STORED: u32 = 1 << 31;
+
+    let flags = *data.get(4)?;
+    let optional = |bit: u8, bytes: usize| usize::from(flags >> bit & 1) * bytes;
+    let (content_checksum, content_size) = (optional(2, 4), optional(3, 8));
+    let block_checksum = optional(4, 4);
+    let mut at = 7 + content_size;
+    while let size @ 1.. = u32::from_le_bytes(*data.get(at..)?.first_chunk()?) {
+        at += 4 + (size & !IS_STORED) as usize + block_checksum;
     }
+    Some(at + 4 + content_checksum)
 }
 
 #[cfg(test)]

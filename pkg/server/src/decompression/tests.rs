@@ -238,12 +238,28 @@ fn messages_around_a_step_fit_exactly_into_their_limit() {
 }
 
 #[test]
-fn part_of_an_lz4_message_is_never_accepted() {
-    let frame = lz4(b"some spans");
-    let twice = frame.repeat(2);
-    for length in 1..=twice.len() {
-        let message = decompress_whole(Encoding::Lz4, &twice[..length], 1 << 20);
-        assert_eq!(message.is_ok(), length == frame.len(), "{length}");
+fn lz4_is_accepted_only_as_one_whole_frame() {
+    let (data, empty_block) = (b"some spans", [0, 0, 0, 0x80]);
+    let mut frames = Vec::from_iter((0..8).map(|options| {
+        let info = lz4_flex::frame::FrameInfo::new()
+            .content_size((options & 1 != 0).then_some(data.len() as u64))
+            .block_checksums(options & 2 != 0)
+            .content_checksum(options & 4 != 0);
+        let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
+        encoder.write_all(data).unwrap();
+        encoder.finish().unwrap()
+    }));
+    let plain = lz4(data);
+    for at in [7, plain.len() - 4] {
+        frames.push([&plain[..at], &empty_block, &plain[at..]].concat());
+    }
+    for frame in frames {
+        let twice = frame.repeat(2);
+        for length in 1..=twice.len() {
+            let message = decompress_whole(Encoding::Lz4, &twice[..length], 1 << 20).ok();
+            let want = (length == frame.len()).then_some(data.as_slice());
+            assert_eq!(message.as_deref(), want, "{length} bytes of {twice:?}");
+        }
     }
 }
 
