@@ -5,12 +5,13 @@ use std::error::Error as _;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use http::uri::PathAndQuery;
 use prost::Message as _;
 use proto::rpc::{self, RetryInfo};
-use server::grpc::BytesCodec;
-use tonic::codec::{BufferSettings, Codec, CompressionEncoding, EncodeBuf, Encoder};
+use tonic::codec::{
+    BufferSettings, Codec, CompressionEncoding, DecodeBuf, Decoder, EncodeBuf, Encoder,
+};
 use tonic::transport::Endpoint;
 use tonic::{Code, ConnectError, Status};
 
@@ -140,14 +141,24 @@ impl Codec for TemplateCodec {
     type Encode = Payload;
     type Decode = Bytes;
     type Encoder = Self;
-    type Decoder = BytesCodec;
+    type Decoder = Self;
 
     fn encoder(&mut self) -> Self::Encoder {
         Self(self.0)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        BytesCodec
+        Self(self.0)
+    }
+}
+
+// The crate `server` has such a decoder, but `cargo install` would build that crate a second time for it.
+impl Decoder for TemplateCodec {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, response: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(response.copy_to_bytes(response.remaining())))
     }
 }
 
