@@ -125,7 +125,7 @@ tools: test-tools $(VENV)/.lint-installed $(LINT)/node_modules/.installed ## Get
 	@$(FETCH) actionlint || true
 
 # Test slots. Busy tests take two (.config/nextest.toml).
-TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 2)))
+TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 4)))
 TEST_PROFILE := default
 RUN_TESTS     = SPANMILL_BIN_DIR=$(TARGET_DIR)/debug NEXTEST_TEST_THREADS=$(TEST_THREADS) \
   integration/run-tests.sh --workspace $(LOCKED)
