@@ -163,6 +163,25 @@ async fn optional_endpoint_delays_nothing() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+async fn stop_waits_for_a_slow_optional_endpoint() -> anyhow::Result<()> {
+    let copy = target().await?;
+    let front = front(&copy, "timeout: 25s").await?;
+    copy.signal("STOP").await?;
+    for number in 0..20 {
+        let request = request(number).request();
+        post(&front.otlp_http(), &request, None).await?.accepted()?;
+    }
+    let ended = front.metrics().await?.sum(REQUESTS, &[]);
+    ensure!(ended == 0.0, "{ended} requests did not wait");
+    let resume = async {
+        sleep(Duration::from_secs(8)).await;
+        copy.signal("CONT").await
+    };
+    tokio::try_join!(front.stop(), resume)?;
+    copy.finish(&[(SINGLE_TENANT, 20 * SPANS)]).await
+}
+
+#[tokio::test]
 async fn truncated_attributes_are_forwarded_completely() -> anyhow::Result<()> {
     let store = target().await?;
     let front = front(&store, "required: true").await?;

@@ -46,9 +46,6 @@ const EDGE_TRANSFER_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for other generators to confirm the last copies and increments, and to get this one's last votes.
 const LAST_CALLS_LIMIT: Duration = Duration::from_secs(15);
 
-/// Time limit for forwarders to send their queues.
-const FORWARDER_LIMIT: Duration = Duration::from_secs(5);
-
 /// Part of the deadline that is reserved for closing the last listeners.
 const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
@@ -91,9 +88,8 @@ impl Process {
         }
 
         let before_closing = || left().saturating_sub(CLOSE_LIMIT);
-        // Forwarders send their queues during the next steps, so their time limit starts here.
+        // Forwarders send their queues during the next steps.
         self.groups.forwarding.shutdown.trigger();
-        let forwarded = Instant::now() + FORWARDER_LIMIT;
         if let Mode::ClusterGenerator(_, tasks) = &self.mode {
             self.make_last_calls(tasks, before_closing).await;
         }
@@ -108,12 +104,7 @@ impl Process {
             self.collect_and_send(local_generator, before_closing).await;
         }
 
-        let forwarding = forwarded.saturating_duration_since(Instant::now());
-        let running = self
-            .groups
-            .forwarding
-            .tasks
-            .join(forwarding.min(before_closing()));
+        let running = self.groups.forwarding.tasks.join(before_closing());
         if !running.await.is_empty() {
             tracing::warn!("forwarders did not send all spans in time");
         }
