@@ -4,6 +4,8 @@
 //! Only this process knows it. After a restart, or through another distributor, a retry goes to all
 //! endpoints.
 
+use std::time::Duration;
+
 use model::TenantId;
 use rand::Rng as _;
 use server::recent_requests::RecentRequests;
@@ -12,6 +14,10 @@ use xxhash_rust::xxh3::xxh3_128_with_secret;
 
 /// The default size of a secret for XXH3.
 const SECRET_BYTES: usize = 192;
+
+/// The time for which a request is remembered, at least. It is that of a generator with the default slack. The Collector
+/// retries for five minutes.
+const PERIOD: Duration = Duration::from_secs(600);
 
 /// The number of requests in each of the two generations, which take about 32 MiB together.
 const MAX_REQUESTS: usize = 250_000;
@@ -49,7 +55,7 @@ impl RequestHasher {
 
 impl DeliveredRequests {
     pub(super) fn new(now: Instant) -> Self {
-        Self(RecentRequests::new(MAX_REQUESTS, now))
+        Self(RecentRequests::new(PERIOD, MAX_REQUESTS, now))
     }
 
     /// Returns the bits of the endpoints that have a request.
@@ -67,12 +73,10 @@ impl DeliveredRequests {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
-    fn requests_are_remembered_for_two_minutes_at_least() {
+    fn requests_are_remembered_for_ten_minutes_at_least() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         let hasher = RequestHasher::new();
@@ -82,10 +86,10 @@ mod tests {
         assert_ne!(key, hasher.key(&b, b"x"));
         assert_ne!(key, hasher.key(&a, b"y"));
         let mut delivered = DeliveredRequests::new(start);
-        delivered.record(key, 1, after(119));
-        delivered.record(key, 4, after(121));
-        assert_eq!(delivered.endpoints(key, after(239)), 5);
-        assert_eq!(delivered.endpoints(key, after(242)), 4);
-        assert_eq!(delivered.endpoints(key, after(500)), 0);
+        delivered.record(key, 1, after(599));
+        delivered.record(key, 4, after(601));
+        assert_eq!(delivered.endpoints(key, after(1_199)), 5);
+        assert_eq!(delivered.endpoints(key, after(1_202)), 4);
+        assert_eq!(delivered.endpoints(key, after(2_500)), 0);
     }
 }

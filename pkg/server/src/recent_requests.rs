@@ -10,8 +10,7 @@ use tokio::time::Instant;
 /// as long.
 pub const DEDUPLICATION_PERIOD: Duration = Duration::from_secs(120);
 
-/// Values by the hash of their request. Each stays for [`DEDUPLICATION_PERIOD`] at least, unless the
-/// cache is full.
+/// Values by the hash of their request. Each stays for one period at least, unless the cache is full.
 ///
 /// Once the current generation is full or old, it replaces the previous one, so that old requests
 /// are removed without a search for them.
@@ -20,16 +19,18 @@ pub struct RecentRequests<K, V> {
     current: HashMap<K, V>,
     current_since: Instant,
     previous: HashMap<K, V>,
+    period: Duration,
     max_per_generation: usize,
 }
 
 impl<K: Hash + Eq, V: Copy + Default> RecentRequests<K, V> {
     /// Creates an empty cache.
-    pub fn new(max_per_generation: usize, now: Instant) -> Self {
+    pub fn new(period: Duration, max_per_generation: usize, now: Instant) -> Self {
         Self {
             current: HashMap::new(),
             current_since: now,
             previous: HashMap::new(),
+            period,
             max_per_generation,
         }
     }
@@ -47,11 +48,11 @@ impl<K: Hash + Eq, V: Copy + Default> RecentRequests<K, V> {
     }
 
     /// Starts a new generation if the current one is full or old. Afterwards, all values are younger
-    /// than twice [`DEDUPLICATION_PERIOD`].
+    /// than two periods.
     pub fn rotate_if_due(&mut self, now: Instant) {
-        let current_until = self.current_since + DEDUPLICATION_PERIOD;
-        if now >= current_until + DEDUPLICATION_PERIOD {
-            *self = Self::new(self.max_per_generation, now);
+        let current_until = self.current_since + self.period;
+        if now >= current_until + self.period {
+            *self = Self::new(self.period, self.max_per_generation, now);
         } else if now >= current_until || self.current.len() >= self.max_per_generation {
             self.previous = std::mem::take(&mut self.current);
             // A late rotation must not extend the life of the previous generation.
@@ -67,7 +68,7 @@ mod tests {
     #[test]
     fn generation_is_removed_when_the_next_one_is_old() {
         let start = Instant::now();
-        let mut recent = RecentRequests::new(100, start);
+        let mut recent = RecentRequests::new(DEDUPLICATION_PERIOD, 100, start);
         for (key, seconds) in [(1, 0), (2, 100), (3, 120), (4, 240)] {
             *recent.entry(key, start + Duration::from_secs(seconds)) = key;
         }
@@ -88,7 +89,7 @@ mod tests {
             ("added at a late rotation", 239, &[240, 359], true),
             ("added after an idle hour", 3_600, &[3_601, 3_720], true),
         ] {
-            let mut recent = RecentRequests::new(100, start);
+            let mut recent = RecentRequests::new(DEDUPLICATION_PERIOD, 100, start);
             *recent.entry("key", after(added_at)) = 7;
             for &seconds in rotations {
                 recent.rotate_if_due(after(seconds));

@@ -39,7 +39,7 @@ impl CompletedPushes {
     /// Makes an empty set, which stays empty if `is_enabled` is `false`.
     pub(super) fn new(is_enabled: bool) -> Self {
         let created_at = Instant::now();
-        let recent = RecentRequests::new(MAX_PER_GENERATION, created_at);
+        let recent = RecentRequests::new(DEDUPLICATION_PERIOD, MAX_PER_GENERATION, created_at);
         let recent = is_enabled.then(|| Mutex::new(recent));
         Self { created_at, recent }
     }
