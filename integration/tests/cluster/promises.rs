@@ -1,4 +1,4 @@
-//! The promises of `docs/operators/cluster.md` during faults: Prometheus never counts spans that were not sent, only a crash
+//! The promises of `docs/internals/home-protocol.md` during faults: Prometheus never counts spans that were not sent, only a crash
 //! loses spans, and samples continue while most voters work.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Model checking of promises 1 to 3 in docs/operators/cluster.md, on the real state machine of a tenant.
+//! Model checking of promises 1 to 3 in docs/internals/home-protocol.md, on the real state machine of a tenant.
 //!
 //! A scenario has a first state and a few events. The search tries every order of these events, of all messages,
 //! and of the moments at which generators learn of restarts and rosters. docs/internals/simulation.md has the bounds.
