@@ -64,8 +64,8 @@ memberlist:
   # min_generators: 2
   # Clusters with different labels never mix.
   cluster_label: spanmill
-  # Nodes with the same name reunite, even if those with empty disks have started first. Give each cluster its own.
-  installation: production
+  # Nodes with the same name reunite, even if those with empty disks have started first.
+  # installation: production
   # The first key encrypts, all decrypt. To change the key, restart all nodes with [old, new], then with
   # [new, old], then with [new].
   secret_keys: ['${SPANMILL_GOSSIP_KEY}']

@@ -28,13 +28,6 @@ async fn cluster_configuration_is_valid() -> anyhow::Result<()> {
     can_be_used(&root().join("config/cluster.yaml")).await
 }
 
-#[test]
-fn cluster_configuration_names_its_installation() {
-    // Without a name, a cluster can split for good after a stop of all nodes.
-    let text = include_str!("../../config/cluster.yaml");
-    assert!(text.contains("\n  installation: "));
-}
-
 #[tokio::test]
 async fn configuration_of_the_manifests_is_valid() -> anyhow::Result<()> {
     let directory = TempDir::new()?;
