@@ -83,6 +83,7 @@ struct Forwarder {
     name: String,
     is_required: bool,
     filter: Filter,
+    timeout: Duration,
     max_elapsed_time: Duration,
     endpoints: Vec<Arc<Endpoint>>,
     metrics: OneForwarderMetrics,
@@ -97,12 +98,14 @@ struct Endpoint {
     bit: u64,
     client: EndpointClient,
     queue: FairQueue,
+    /// After shutdown: the start of the first attempt since the endpoint last accepted or rejected a request.
+    stalled_since: Mutex<Option<Instant>>,
     log: LogThrottle,
 }
 
 impl Forwarders {
     /// Starts forwarders with a valid configuration, and their tasks. After shutdown, the tasks
-    /// send each queued request once more and end.
+    /// send each queued request once more, unless its endpoint hangs, and end.
     ///
     /// # Errors
     ///
@@ -301,6 +304,7 @@ impl Forwarder {
                 bit,
                 client: EndpointClient::new(config, name)?,
                 queue: FairQueue::new(limits),
+                stalled_since: Mutex::default(),
                 log: LogThrottle::new(LOG_INTERVAL),
             }))
         });
@@ -311,6 +315,7 @@ impl Forwarder {
                 spans: conditions(&config.filter.traces.span, Context::Span)?,
                 events: conditions(&config.filter.traces.spanevent, Context::SpanEvent)?,
             },
+            timeout: config.timeout,
             max_elapsed_time: config.max_elapsed_time,
             endpoints: endpoints.collect::<Result<_, ForwarderStartError>>()?,
             metrics: metrics.for_forwarder(&config.name),
@@ -373,7 +378,7 @@ impl Forwarder {
             self.metrics.count_request(ForwardResult::Filtered);
             return None;
         };
-        let (result, reason) = match endpoint.client.send(tenant, request).await {
+        let (result, reason) = match self.attempt(endpoint, tenant, request, shutdown).await {
             EndpointResponse::Accepted => {
                 self.metrics.count_request(ForwardResult::Taken);
                 return None;
@@ -400,6 +405,28 @@ impl Forwarder {
         };
         self.drop_request(endpoint, result, tenant, &waiting.request, &reason);
         None
+    }
+
+    /// Sends a queued request once. After shutdown, gives up on an endpoint that makes no progress for one timeout.
+    /// Otherwise each of its requests would delay the stop by another one.
+    async fn attempt(
+        &self,
+        endpoint: &Endpoint,
+        tenant: &TenantId,
+        request: Bytes,
+        shutdown: &Shutdown,
+    ) -> EndpointResponse {
+        if shutdown.is_triggered() {
+            let since = *endpoint.stalled_since.lock().get_or_insert(Instant::now());
+            if since.elapsed() >= self.timeout {
+                return EndpointResponse::missing("unavailable during the stop");
+            }
+        }
+        let response = endpoint.client.send(tenant, request).await;
+        if !matches!(response, EndpointResponse::Retry { .. }) {
+            *endpoint.stalled_since.lock() = None;
+        }
+        response
     }
 
     /// Counts a request of a deleted tenant, which is dropped.

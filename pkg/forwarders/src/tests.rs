@@ -31,6 +31,8 @@ enum Fault {
     Partial(i64),
     /// Accepts the request after a notification.
     Held(Arc<Notify>),
+    /// Accepts the request after this time.
+    Slow(Duration),
     /// Never responds.
     Silent,
 }
@@ -56,6 +58,7 @@ impl Sink {
         match fault {
             Some(Fault::Status(status)) => return Err(status),
             Some(Fault::Held(until)) => until.notified().await,
+            Some(Fault::Slow(time)) => tokio::time::sleep(time).await,
             Some(Fault::Silent) => std::future::pending().await,
             Some(Fault::Partial(rejected_spans)) => {
                 response.partial_success = Some(ExportTracePartialSuccess {
@@ -398,6 +401,39 @@ async fn required_endpoint_without_a_response_is_unavailable() {
         rejected.to_string(),
         "forwarder 0 does not accept spans now: no response in time"
     );
+}
+
+#[tokio::test]
+async fn stop_gives_up_on_an_endpoint_after_one_timeout_without_progress() {
+    let fixture = Fixture::new(vec![ForwarderConfig {
+        timeout: Duration::from_millis(200),
+        ..ForwarderConfig::default()
+    }]);
+    // The endpoint would accept the other two requests.
+    fixture.sinks[0].fail_next([Fault::Silent]);
+    for name in ["a", "b", "c"] {
+        fixture.forwarders.enqueue(&tenant("acme"), &bytes(&[name]));
+    }
+    fixture.stop().await;
+    assert_eq!(fixture.sinks[0].accepted(), []);
+    fixture
+        .wait_for_metric("requests_total{forwarder=\"0\",result=\"stopped\"} 3")
+        .await;
+}
+
+#[tokio::test]
+async fn stop_sends_for_longer_than_the_timeout_while_the_endpoint_accepts() {
+    let fixture = Fixture::new(vec![ForwarderConfig {
+        timeout: Duration::from_secs(3),
+        ..ForwarderConfig::default()
+    }]);
+    fixture.sinks[0].fail_next(vec![Fault::Slow(Duration::from_millis(100)); 40]);
+    for number in 0..40 {
+        let request = bytes(&[&format!("span {number}")]);
+        fixture.forwarders.enqueue(&tenant("acme"), &request);
+    }
+    fixture.stop().await;
+    assert_eq!(fixture.sinks[0].accepted().len(), 40);
 }
 
 #[tokio::test]
