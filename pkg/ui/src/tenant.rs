@@ -186,7 +186,9 @@ fn facts(response: &TenantResponse) -> Markup {
         dl.facts {
             (fact("Series without limits", html! { "about " (exact(response.series.demand)) }))
             (fact("Label sets", exact(response.label_sets.active)))
-            (fact("In overflow series since the start", counted(response.overflowed_spans, "span")))
+            (fact("In overflow series since the start", html! {
+                (counted(response.overflowed_spans, "span")) " (sum over processors)"
+            }))
             (fact("Last collection", html! {
                 @match response.last_collection_ms { Some(ms) => (date_and_time(ms)), None => "none yet" }
             }))

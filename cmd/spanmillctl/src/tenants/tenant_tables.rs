@@ -85,7 +85,10 @@ pub(super) fn one(tenant: &TenantResponse) -> String {
                 size(tenant.bytes.per_second as u64),
             ),
         ),
-        ("overflowed spans", tenant.overflowed_spans.to_string()),
+        (
+            "overflowed spans",
+            format!("{} (sum over processors)", tenant.overflowed_spans),
+        ),
         ("waiting spans", tenant.waiting_spans.to_string()),
         ("last collection", time(tenant.last_collection_ms)),
     ];

@@ -109,7 +109,7 @@ series            100 of 100, about 250 without limits
 label sets        5 (no limit)
 spans             1234, 10.2 per second in the last 45 s
 bytes             2.0 KiB, 100 B per second in the last 45 s
-overflowed spans  7
+overflowed spans  7 (sum over processors)
 waiting spans     3
 last collection   2023-11-14T22:13:20Z
 

@@ -32,7 +32,10 @@ fn limits_and_discards_are_explained() {
         &SettingsStatus::default(),
         Extras::default(),
     );
-    assert!(page.contains("12,345 spans"), "{page}");
+    assert!(
+        page.contains("12,345 spans (sum over processors)"),
+        "{page}"
+    );
     assert!(
         page.contains("The other side of the call never arrived"),
         "{page}"
