@@ -54,16 +54,20 @@ struct Args {
 enum Command {
     Cardinality(cardinality::Args),
     CheckConfig(check_config::Args),
+    #[command(arg = options::hidden_tenant())]
     Compare(Box<compare::Args>),
     Convert(convert::Args),
     CreateClusterSecret(cluster_secret::Args),
     Explain(explain::Args),
     HashCredential(hash_credential::Args),
+    #[command(arg = options::hidden_tenant())]
     LogLevel(log_level::Args),
     Missing(missing::Args),
     Overrides(overrides::Args),
+    #[command(arg = options::hidden_tenant())]
     PrepareDownscale(generator_commands::PrepareDownscale),
     Query(query::Args),
+    #[command(arg = options::hidden_tenant())]
     ReadOnly(generator_commands::ReadOnly),
     /// Exits with 0 if spanmill is ready, and otherwise with 1
     ///
@@ -73,6 +77,7 @@ enum Command {
     Reference(reference::Args),
     Ring(ring::Args),
     Kafka(kafka::Args),
+    #[command(arg = options::hidden_tenant())]
     Spool(spool::Args),
     Status(status::Args),
     Tenant(tenants::OneArgs),

@@ -66,6 +66,15 @@ impl Output {
     }
 }
 
+/// Returns a `--tenant` that the help leaves out, for commands that reject it. It replaces the global
+/// option because it has the same id, and its value still arrives in [`Target`].
+pub(crate) fn hidden_tenant() -> clap::Arg {
+    clap::Arg::new("tenant")
+        .long("tenant")
+        .global(true)
+        .hide(true)
+}
+
 /// Returns an environment variable without spaces around it. An empty one counts as unset.
 pub(crate) fn variable(name: &str) -> Option<String> {
     let value = std::env::var(name).ok()?;

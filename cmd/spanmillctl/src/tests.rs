@@ -129,6 +129,30 @@ fn more_specific_sources_take_precedence() {
 }
 
 #[test]
+fn help_lists_the_tenant_option_unless_the_command_rejects_it() {
+    for (command, takes_tenant) in [
+        ("compare a b", false),
+        ("log-level", false),
+        ("prepare-downscale", false),
+        ("read-only", false),
+        ("spool data", false),
+        ("status", true),
+    ] {
+        let line = format!("spanmillctl {command} --help");
+        let help = Args::try_parse_from(line.split(' '))
+            .unwrap_err()
+            .to_string();
+        assert_eq!(help.contains("--tenant <"), takes_tenant, "{help}");
+        for line in [
+            format!("--tenant a {command}"),
+            format!("{command} --tenant a"),
+        ] {
+            assert_eq!(target(&line, &[]).is_ok(), takes_tenant, "{line}");
+        }
+    }
+}
+
+#[test]
 fn unclear_tenants_are_rejected() {
     for (line, want) in [
         ("tenant delete --yes", "name its tenant with --tenant"),
