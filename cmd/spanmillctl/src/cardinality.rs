@@ -69,7 +69,9 @@ fn text(response: &CardinalityResponse) -> String {
         label_sets,
         ..
     } = response;
-    let mut text = format!("{tenant}: {series} series of {label_sets} label sets\n");
+    let noun = label_set_noun(*label_sets);
+    let mut text =
+        format!("{tenant}: {series} series of {label_sets} {noun}, not counting overflow series\n");
     add_metrics(&mut text, &response.metrics);
     add_labels(&mut text, &response.families);
     if let Some(drop) = &response.drop {
@@ -82,6 +84,14 @@ fn text(response: &CardinalityResponse) -> String {
     }
     missing(&mut text, &response.missing);
     text
+}
+
+fn label_set_noun(count: u64) -> &'static str {
+    if count == 1 {
+        "label set"
+    } else {
+        "label sets"
+    }
 }
 
 fn add_metrics<'a>(text: &mut String, metrics: impl IntoIterator<Item = &'a MetricCardinality>) {
@@ -98,9 +108,10 @@ fn add_labels(text: &mut String, families: &[FamilyCardinality]) {
         let names: Vec<_> = names.collect();
         let _ = write!(
             text,
-            "\n{}: {} label sets",
+            "\n{}: {} {}",
             names.join(", "),
-            family.label_sets
+            family.label_sets,
+            label_set_noun(family.label_sets)
         );
         if family.refused_label_sets > 0 {
             let _ = write!(
@@ -160,12 +171,13 @@ fn enable_estimate(enable: &EnableProcessorEstimate) -> String {
         label_sets,
         ..
     } = enable;
+    let noun = label_set_noun(*label_sets);
     let mut text = match &enable.trial {
-        None => format!(
-            "With {processor}: {series} more series, from {label_sets} existing label sets.\n"
-        ),
+        None => {
+            format!("With {processor}: {series} more series, from {label_sets} existing {noun}.\n")
+        }
         Some(trial) => format!(
-            "With {processor}: {series} more series, from {label_sets} label sets of {} spans in {} s \
+            "With {processor}: {series} more series, from {label_sets} {noun} of {} spans in {} s \
              ({} series at half time).\nThe number grows as long as new label sets arrive.\n",
             trial.spans, trial.seconds, trial.series_at_half_time
         ),

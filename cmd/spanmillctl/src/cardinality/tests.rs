@@ -72,7 +72,7 @@ fn output_has_metrics_labels_and_both_estimates() {
         missing: Vec::new(),
     };
     let want = "\
-acme: 72 series of 4 label sets
+acme: 72 series of 4 label sets, not counting overflow series
 
 METRIC       SERIES  PER LABEL SET
 latency          68             17
@@ -92,6 +92,15 @@ METRIC            SERIES  PER LABEL SET
 traces_host_info       3              1
 ";
     assert_eq!(text(&response), want);
+}
+
+#[test]
+fn one_label_set_is_singular() {
+    let mut family = family();
+    family.label_sets = 1;
+    let mut text = String::new();
+    add_labels(&mut text, &[family]);
+    assert!(text.contains("latency: 1 label set, about"), "{text}");
 }
 
 #[test]
