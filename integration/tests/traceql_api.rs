@@ -273,7 +273,10 @@ async fn invalid_requests_say_what_to_do() -> anyhow::Result<()> {
             "acme",
             "/api/metrics/query",
             "{}",
-            (400, "not a metrics query"),
+            (
+                400,
+                "not a metrics query: add a function such as `| rate()`, or find traces with /api/search",
+            ),
         ),
         (
             "a|b",

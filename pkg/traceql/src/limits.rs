@@ -25,7 +25,9 @@ pub struct Options {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum EvaluationError {
     /// The query selects spans, but calculates no values over time.
-    #[error("not a metrics query: add a function such as `| rate()`")]
+    #[error(
+        "not a metrics query: add a function such as `| rate()`, or find traces with /api/search"
+    )]
     NotMetrics,
     /// The query selects no spans, or several sets of them.
     #[error("the query must select one set of spans, as in `{{ status = error }}`")]
