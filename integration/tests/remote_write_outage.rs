@@ -76,6 +76,15 @@ async fn destination_gets_everything_after_an_outage() -> anyhow::Result<()> {
     sink.bring_up().await?;
     push(&spanmill).await?;
     arrived(&sink, 2).await?;
+    eventually("one log line about the recovery", || async {
+        let log = spanmill.log();
+        ensure!(
+            log.matches("destination responds again").count() == 1,
+            "{log}"
+        );
+        Ok(())
+    })
+    .await?;
     sink.check_protocol()?;
     let metrics = spanmill.metrics().await?;
     ensure!(metrics.sum("spanmill_remote_write_samples_dropped_total", &[]) == 0.0);

@@ -163,6 +163,7 @@ impl<'a> Delivery<'a> {
         let fails_for_all = !has_response
             || cause == Some(FailureCause::Unavailable)
             || matches!(attempt, Attempt::Redirected { .. });
+        destination.track_outage(fails_for_all);
         let (breaker, endpoint) = (&destination.breaker, &destination.name);
         let queue = Arc::as_ptr(self.queue).addr();
         let transition = match fails_for_all {

@@ -65,6 +65,9 @@ pub(crate) struct Destination {
     pub(super) last_failure: Mutex<Option<LastError>>,
     /// Whether the last attempt, of any tenant, got no response.
     is_unreachable: AtomicBool,
+    /// Whether an outage has begun whose end is not in the log yet.
+    had_outage: AtomicBool,
+    recovery_log: LogThrottle,
     /// The end of the time without native histograms, in milliseconds since the Unix epoch.
     without_histograms_until_ms: AtomicI64,
     /// Whether the log says already that it does not store native histograms.
@@ -115,6 +118,8 @@ impl Destination {
             ),
             last_failure: Mutex::default(),
             is_unreachable: AtomicBool::new(false),
+            had_outage: AtomicBool::new(false),
+            recovery_log: LogThrottle::new(FAILURE_LOG_INTERVAL),
             without_histograms_until_ms: AtomicI64::new(i64::MIN),
             logged_histograms: AtomicBool::new(false),
             name: name.to_owned(),
@@ -159,6 +164,17 @@ impl Destination {
     /// Records whether an attempt got a response.
     pub(crate) fn record_reachability(&self, has_response: bool) {
         self.is_unreachable.store(!has_response, Ordering::Relaxed);
+    }
+
+    /// Records whether an attempt found the destination down, and logs the end of an outage. The circuit
+    /// breaker cannot report that for a few tenants, because it stays closed.
+    pub(super) fn track_outage(&self, is_down: bool) {
+        if is_down {
+            self.had_outage.store(true, Ordering::Relaxed);
+        } else if self.had_outage.load(Ordering::Relaxed) && self.recovery_log.admit().is_some() {
+            self.had_outage.store(false, Ordering::Relaxed);
+            tracing::info!(endpoint = self.name, "destination responds again");
+        }
     }
 
     /// Returns whether the last attempt got no response. The next one, of any tenant, will
