@@ -1,13 +1,36 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use model::{Exemplar, HistogramSample, LabelSet, Point, SampleSink, Series};
 use proptest::prelude::*;
 
 use crate::schema::tests::spans;
 use crate::{
-    Baseline, KeyHasher, Limits, MAX_METRICS, Metric, MetricKind, NativeBuckets, Registry, Schema,
-    TableId, Update,
+    Baseline, Collection, KeyHasher, Limits, MAX_METRICS, Metric, MetricKind, NativeBuckets,
+    Registry, Schema, TableId, Update,
 };
+
+struct NoSamples;
+
+impl SampleSink for NoSamples {
+    fn label_set(&mut self, _: LabelSet<'_>) {}
+
+    fn series(&mut self, _: Series<'_>, _: &[Point], _: Option<Exemplar>) {}
+
+    fn histogram(&mut self, _: &str, _: &[HistogramSample<'_>], _: &[Exemplar]) {}
+}
+
+/// Ends all series, and frees the slots of those that had ended before.
+fn end_series(registry: &Registry, now_ms: i64) {
+    let collection = Collection {
+        now_ms,
+        zero_ms: now_ms - 2,
+        exemplars_from_ms: 0,
+        idle_since_ms: 0,
+        consumers: &[],
+    };
+    registry.collect_last(collection, &mut NoSamples);
+}
 
 fn push(registry: &Registry, table: &TableId, now_ms: i64, name: &str, seconds: f64) {
     push_weighted(registry, table, now_ms, name, (seconds, 1.0));
@@ -142,20 +165,21 @@ fn native_histograms_have_buckets_that_grow_by_the_square_root_of_two() {
 }
 
 proptest! {
-    /// forall spans of any scale: the increases are those of the spans after the baseline.
+    /// forall spans of any scale, and ends of series between them: the increases are those of the spans after the baseline.
     #[test]
     fn increase_is_exact_at_any_scale(
         // Powers of two, so that all sums are exact in any order.
-        powers in prop::collection::vec((0_usize..3, -6_i32..10, 0_i32..30), 1..20),
+        powers in prop::collection::vec((0_usize..3, -6_i32..10, 0_i32..30, -5_i32..3), 1..20),
         earlier in 0_usize..20,
     ) {
         let registry = Registry::new(Limits::default(), 1);
         let table = registry.add_table(spans());
         let names = ["a", "b", "c"];
         let (before, after) = powers.split_at(earlier.min(powers.len()));
-        let add = |(name, value, weight): (usize, i32, i32), now_ms: i64| {
+        let add = |(name, value, weight, ends): (usize, i32, i32, i32), now_ms: i64| {
             let span = (2.0_f64.powi(value), 2.0_f64.powi(weight));
             push_weighted(&registry, &table, now_ms, names[name], span);
+            (0..ends).for_each(|_| end_series(&registry, now_ms));
             span
         };
         let mut want = BTreeMap::new();
@@ -169,10 +193,11 @@ proptest! {
             let totals = want.entry(names[span.0].to_owned()).or_insert([0.0; 3]);
             *totals = [totals[0] + weight, totals[1] + weight, totals[2] + value * weight];
         }
-        let mut got = BTreeMap::new();
+        let mut got: BTreeMap<_, _> = want.keys().map(|name| (name.clone(), [0.0_f64; 3])).collect();
         registry.increases(&table, &mark, 40, |increase| {
             let name = increase.labels.get("name").unwrap().to_owned();
-            got.insert(name, [increase.count(0), increase.count(1), increase.sum(1)]);
+            let totals = got.entry(name).or_insert([0.0; 3]);
+            *totals = [totals[0] + increase.count(0), totals[1] + increase.count(1), totals[2] + increase.sum(1)];
         });
         prop_assert_eq!(got, want);
     }

@@ -7,7 +7,7 @@ mod verdicts;
 use api::services::NodeKind;
 use diagnostics::{ActivityMemory, ActivityReport, ServiceActivity};
 use model::{Clock, Push, TenantId};
-use overrides::{Processor, Processors, TenantConfig};
+use overrides::{Overrides, Processor, Processors, TenantConfig};
 use prost::Message as _;
 use proto::otlp::collector::ExportTraceServiceRequest;
 use proto::otlp::common::{AnyValue, KeyValue, any_value::Value};
@@ -290,6 +290,67 @@ fn idle_time_does_not_lower_the_rate_of_what_comes_after_it() {
     tenant.call_for_a_minute(30, 0);
     let report = tenant.instance.activity(None);
     assert_eq!(service(&report, "bank").requests.per_second, 2.0);
+}
+
+/// Returns a tenant whose settings change after two minutes with two calls a second.
+fn changed_tenant(change: impl FnOnce(&mut TenantConfig)) -> Tenant {
+    let mut tenant = Tenant::new(ActivityMemory::new(1 << 20));
+    tenant.call_for_a_minute(30, 0);
+    tenant.call_for_a_minute(30, 0);
+    let mut config = TenantConfig::clone(&tenant.instance.config());
+    change(&mut config);
+    tenant.instance.update(&Overrides::fixed(config));
+    tenant
+}
+
+/// Continues with two calls a second, and checks the rate and the chart before each collection.
+fn assert_steady_rates(mut tenant: Tenant) {
+    for step in 0..8 {
+        (0..30).for_each(|_| tenant.call(false));
+        tenant.wait(15);
+        let report = tenant.instance.activity(None);
+        let bank = service(&report, "bank");
+        assert_eq!(bank.requests.per_second, 2.0, "step {step}");
+        let mut chart: Vec<_> = bank
+            .minutes
+            .iter()
+            .flatten()
+            .map(|it| it.per_second)
+            .collect();
+        chart.dedup();
+        assert_eq!(chart, [2.0], "step {step}");
+        tenant.instance.collect(CollectionKind::Periodic);
+    }
+}
+
+#[test]
+fn rates_include_series_that_a_lower_limit_has_ended() {
+    let mut tenant = changed_tenant(|config| config.registry.max_active_series = 8);
+    (0..30).for_each(|_| tenant.call(false));
+    tenant.wait(15);
+    tenant.instance.collect(CollectionKind::Periodic);
+    let report = tenant.instance.activity(None);
+    let edges: Vec<_> = report
+        .edges
+        .iter()
+        .map(|it| it.requests.per_second)
+        .collect();
+    assert_eq!(edges, [2.0, 2.0]);
+    assert_eq!(service(&report, "bank").requests.per_second, 2.0);
+}
+
+#[test]
+fn removed_dimension_does_not_lower_rates_or_charts() {
+    assert_steady_rates(changed_tenant(|config| {
+        config.span_metrics.intrinsic_dimensions.span_name = false;
+    }));
+}
+
+#[test]
+fn other_buckets_do_not_lower_rates_or_charts() {
+    assert_steady_rates(changed_tenant(|config| {
+        config.span_metrics.histogram_buckets = vec![0.05, 0.5];
+    }));
 }
 
 #[test]
