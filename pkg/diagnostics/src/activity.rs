@@ -259,6 +259,7 @@ impl Activity {
         let mut recorded = self.recorded.lock();
         recorded.viewed_ms = Some(now_ms);
         let is_allowed = self.retain_if_allowed(&mut recorded, source, now_ms);
+        let is_outdated = recorded.is_outdated(source);
         recorded.judge(source, &self.tallies, now_ms);
         let verdict = recorded.detector.verdict().clone();
         let Some(baselines) = &recorded.baselines else {
@@ -277,10 +278,16 @@ impl Activity {
             }
             return ActivityReport { verdict, ..report };
         };
+        // Baselines that have just been renewed cover no time, so this view has averages, too.
+        let totals = Baseline::default();
         let mut report = read_report(
             source,
             (&recorded.operations, &verdict.problems),
-            &baselines.older,
+            if is_outdated {
+                &totals
+            } else {
+                &baselines.older
+            },
             detail,
             now_ms,
         );
@@ -309,7 +316,21 @@ impl Recorded {
         });
     }
 
+    /// Returns whether settings have replaced a table of the baselines, for example by one with other buckets.
+    fn is_outdated(&self, source: TenantSeries<'_>) -> bool {
+        let current = tables(source);
+        let mut all = self
+            .baselines
+            .iter()
+            .flat_map(|it| [&it.older, &it.newer, &it.judged]);
+        all.any(|baseline| baseline.is_outdated(&current))
+    }
+
     fn judge(&mut self, source: TenantSeries<'_>, tallies: &SpanTallies, now_ms: i64) {
+        // The time since the baselines is left out, because it would look like a time without spans.
+        if self.is_outdated(source) {
+            self.start(source, tallies, now_ms);
+        }
         if let Some(Baselines { judged, .. }) = &mut self.baselines
             // A view can read the clock before a collection, and get the lock after it.
             && (now_ms - judged.at_ms()).abs() >= VERDICT_INTERVAL_MS
@@ -337,7 +358,8 @@ impl Recorded {
     }
 
     fn advance(&mut self, source: TenantSeries<'_>, tallies: &SpanTallies, now_ms: i64) {
-        let Some(baselines) = &mut self.baselines else {
+        let is_outdated = self.is_outdated(source);
+        let Some(baselines) = self.baselines.as_mut().filter(|_| !is_outdated) else {
             self.start(source, tallies, now_ms);
             return;
         };

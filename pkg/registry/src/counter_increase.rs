@@ -3,6 +3,10 @@
 //! Prometheus computes rates from stored samples. The web pages work without Prometheus, so this
 //! module computes rates from the registry: a [`Baseline`] is a copy of all counts at one moment,
 //! and [`Registry::increases`](crate::Registry::increases) compares it with the current counts.
+//! A label set that ends in between leaves its increase in the baseline.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 
 use encoding::{Fields, put_number};
 use model::LabelSet;
@@ -12,7 +16,7 @@ use telemetry::Expected;
 
 use crate::native_histogram::coarser;
 use crate::schema::{Column, NativeColumn, Schema, cells_at};
-use crate::slots::Slot;
+use crate::slots::{Slot, SlotState};
 use crate::tables::{TableId, Tables};
 use crate::walk::Walk;
 
@@ -22,21 +26,43 @@ const FIRST_HALF_OCTAVE: i32 = -20;
 /// The number of those buckets.
 const HALF_OCTAVES: usize = 34;
 
+/// The most ended label sets that a baseline keeps for each table. A lower limit must not turn a flood of series
+/// into copies of their labels.
+const MAX_ENDED: usize = 10_000;
+/// The position of a slot that has no numbers in a copy, so that all its counts are new.
+const NO_NUMBERS: usize = usize::MAX;
+
 /// A copy of the counts of some tables at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Baseline {
     at_ms: i64,
-    tables: Vec<BaselineTable>,
+    /// Each copy with the index of its table. A copy is locked after the tables.
+    tables: Vec<(usize, Arc<Mutex<BaselineTable>>)>,
 }
 
-#[derive(Clone, Debug, Default)]
+/// The copies that baselines have of one table.
+#[derive(Debug, Default)]
+pub(crate) struct BaselineCopies(Vec<Weak<Mutex<BaselineTable>>>);
+
+#[derive(Debug, Default)]
 struct BaselineTable {
-    index: usize,
-    /// The numbers of all slots, encoded without loss. Most are small whole numbers, which take one
+    /// The number of slots in the complete copy.
+    slots: usize,
+    /// The numbers of active slots, encoded without loss. Most are small whole numbers, which take one
     /// or two bytes.
     numbers: Vec<u8>,
-    /// The position in `numbers` at which each slot starts.
+    /// The position in `numbers` at which each slot starts, or [`NO_NUMBERS`].
     starts: Vec<usize>,
+    /// The label sets that have counted and ended since the copy, by slot and order of their ends.
+    ended: BTreeMap<(u32, usize), EndedLabelSet>,
+}
+
+#[derive(Debug)]
+struct EndedLabelSet {
+    labels: Box<[u8]>,
+    is_overflow: bool,
+    started_ms: i64,
+    increase: Box<[f64]>,
 }
 
 /// The increase of one label set since a baseline.
@@ -81,14 +107,27 @@ impl Baseline {
     /// between.
     pub fn postpone(&mut self, at_ms: i64) {
         self.at_ms = self.at_ms.max(at_ms);
+        for (_, copy) in &self.tables {
+            copy.lock().ended.clear();
+        }
+    }
+
+    /// Returns whether one of its tables has been replaced by one of the `current` tables. The increases of that
+    /// table are unknown.
+    pub fn is_outdated(&self, current: &[&TableId]) -> bool {
+        let is_current = |index: usize| current.iter().any(|id| id.index == index);
+        self.tables.iter().any(|(index, _)| !is_current(*index))
+            && current.iter().any(|id| self.copy_of(id).is_none())
     }
 
     /// Returns the memory use in bytes.
     pub fn size(&self) -> usize {
-        let size = |table: &BaselineTable| {
-            table.numbers.capacity() + table.starts.capacity() * size_of::<usize>()
-        };
-        self.tables.iter().map(size).sum()
+        self.tables.iter().map(|(_, copy)| copy.lock().size()).sum()
+    }
+
+    fn copy_of(&self, id: &TableId) -> Option<&Mutex<BaselineTable>> {
+        let (_, copy) = self.tables.iter().find(|(index, _)| *index == id.index)?;
+        Some(copy.as_ref())
     }
 
     /// Copies the counts of some merged tables.
@@ -96,16 +135,24 @@ impl Baseline {
         let mut of_slot = Vec::new();
         let copies = ids.iter().map(|id| {
             let mut walk = Walk::new(tables, id.index);
-            let mut copy = BaselineTable {
-                index: id.index,
-                numbers: Vec::new(),
+            let shared = Arc::new(Mutex::new(BaselineTable {
+                slots: walk.remaining.len(),
                 starts: Vec::with_capacity(walk.remaining.len()),
-            };
+                ..BaselineTable::default()
+            }));
+            if let Some(table) = walk.table() {
+                table.baselines.add(&shared);
+            }
             while let Some((table, numbers)) = walk.next_slots() {
-                // Free slots are copied too, because `compare` finds the counts by the slot's number.
+                let mut copy = shared.lock();
                 for slot in table.slots.range(numbers) {
+                    if slot.head.state != SlotState::Active {
+                        copy.starts.push(NO_NUMBERS);
+                        continue;
+                    }
                     read_counts(slot, &table.schema, &mut of_slot);
-                    copy.starts.push(copy.numbers.len());
+                    let start = copy.numbers.len();
+                    copy.starts.push(start);
                     for count in &of_slot {
                         put_number(&mut copy.numbers, *count);
                     }
@@ -113,8 +160,8 @@ impl Baseline {
             }
             // Shrinking can copy the numbers, which pushes need not wait for.
             drop(walk);
-            copy.numbers.shrink_to_fit();
-            copy
+            shared.lock().numbers.shrink_to_fit();
+            (id.index, shared)
         });
         let tables = copies.collect();
         Self { at_ms, tables }
@@ -127,23 +174,28 @@ impl Baseline {
         id: &TableId,
         mut visit: impl FnMut(Increase<'_>),
     ) {
-        let copy = self.tables.iter().find(|table| table.index == id.index);
+        let shared = self.copy_of(id);
         let mut counts = Vec::new();
         let mut walk = Walk::new(tables, id.index);
         while let Some((table, numbers)) = walk.next_live_slots() {
+            let copy = shared.map(Mutex::lock);
+            // In the same step as their slots, so that a label set that ends during the walk counts once.
+            if let Some(copy) = &copy {
+                for (_, ended) in copy.ended.range((numbers.start, 0)..(numbers.end, 0)) {
+                    visit(Increase {
+                        labels: LabelSet::from_canonical(&ended.labels),
+                        is_overflow: ended.is_overflow,
+                        started_ms: ended.started_ms,
+                        schema: &table.schema,
+                        counts: &ended.increase,
+                    });
+                }
+            }
             for slot in table.slots.active(numbers) {
                 read_counts(slot, &table.schema, &mut counts);
-                match copy.map(|copy| copy.numbers_from(slot.number)) {
-                    // Slot numbers are reused, so the copy may have the counts of another label set.
-                    _ if slot.head.started_ms > self.at_ms => {}
-                    // Added in the same millisecond as the baseline, but after it.
-                    Some(None) => {}
-                    Some(Some(mut before)) => {
-                        for count in &mut counts {
-                            // A count is lower than before if it was reset.
-                            *count = before.number().map_or(0.0, |old| (*count - old).max(0.0));
-                        }
-                    }
+                match &copy {
+                    Some(copy) => copy.subtract_from(&mut counts, slot.number),
+                    None if slot.head.started_ms > self.at_ms => {}
                     None => counts.fill(0.0),
                 }
                 visit(Increase {
@@ -158,8 +210,69 @@ impl Baseline {
     }
 }
 
+impl BaselineCopies {
+    fn add(&mut self, copy: &Arc<Mutex<BaselineTable>>) {
+        self.0.retain(|copy| copy.strong_count() > 0);
+        self.0.push(Arc::downgrade(copy));
+    }
+
+    /// Keeps the increase of a slot that is about to end.
+    pub(crate) fn note_end(&self, slot: Slot<'_>, schema: &Schema) {
+        let mut counts = Vec::new();
+        for copy in self.0.iter().filter_map(Weak::upgrade) {
+            read_counts(slot, schema, &mut counts);
+            copy.lock().note_end(slot, &mut counts);
+        }
+    }
+}
+
 impl BaselineTable {
-    /// Returns the numbers from the first one of a slot on; `None` if the slot is newer than the copy.
+    fn size(&self) -> usize {
+        let size = |ended: &EndedLabelSet| {
+            // The nodes of the tree are about half full.
+            2 * size_of::<((u32, usize), EndedLabelSet)>()
+                + ended.labels.len()
+                + size_of_val(&*ended.increase)
+        };
+        self.numbers.capacity()
+            + self.starts.capacity() * size_of::<usize>()
+            + self.ended.values().map(size).sum::<usize>()
+    }
+
+    fn note_end(&mut self, slot: Slot<'_>, counts: &mut [f64]) {
+        let number = slot.number as usize;
+        // The copy is in progress and has not reached the slot, so this end is before the baseline.
+        if (self.starts.len()..self.slots).contains(&number) {
+            return;
+        }
+        self.subtract_from(counts, slot.number);
+        // The next label set in this slot starts at 0.
+        if let Some(start) = self.starts.get_mut(number) {
+            *start = NO_NUMBERS;
+        }
+        let order = self.ended.len();
+        if order < MAX_ENDED && counts.iter().any(|count| *count > 0.0) {
+            let ended = EndedLabelSet {
+                labels: slot.labels().as_bytes().into(),
+                is_overflow: slot.head.is_overflow,
+                started_ms: slot.head.started_ms,
+                increase: Box::from(&*counts),
+            };
+            self.ended.insert((slot.number, order), ended);
+        }
+    }
+
+    /// Turns the counts of a slot into their increase since the copy.
+    fn subtract_from(&self, counts: &mut [f64], slot: u32) {
+        if let Some(mut before) = self.numbers_from(slot) {
+            for count in counts {
+                // A count is lower than before if it was reset.
+                *count = before.number().map_or(0.0, |old| (*count - old).max(0.0));
+            }
+        }
+    }
+
+    /// Returns the numbers from the first one of a slot on; `None` if its label set is newer than the copy.
     fn numbers_from(&self, slot: u32) -> Option<Fields<'_>> {
         let start = *self.starts.get(slot as usize)?;
         self.numbers.get(start..).map(Fields::new)

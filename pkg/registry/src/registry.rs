@@ -350,6 +350,7 @@ impl Registry {
 
     /// Calls `visit` for each label set of a table with its increase since a baseline.
     ///
+    /// A label set that has ended since is included, with one call for each life that has counted.
     /// A label set that appeared after the baseline counts in full. If the table is not in the
     /// baseline, older label sets count as 0, because their increase is unknown. `visit` must be
     /// fast, because pushes may wait for it.

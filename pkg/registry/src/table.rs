@@ -13,6 +13,7 @@ pub(crate) use self::label_changes::END_SOON_MS;
 pub use self::label_changes::LabelChange;
 use self::label_changes::SupersedingLabels;
 use self::overflow::OverflowSlots;
+use crate::counter_increase::BaselineCopies;
 use crate::limits::{Limiter, Rejected};
 use crate::native_histogram::Addition;
 use crate::schema::{MetricKind, NativeColumn, Part, Schema, cells_at};
@@ -40,6 +41,7 @@ pub(crate) struct Table {
     /// The label sets that the limits have recently rejected.
     pub(crate) rejected: Rejected,
     pub(crate) superseding: Option<SupersedingLabels>,
+    pub(crate) baselines: BaselineCopies,
     overflows: OverflowSlots,
 }
 
@@ -78,6 +80,7 @@ impl Table {
             retired_for: 0,
             rejected: Rejected::default(),
             superseding: None,
+            baselines: BaselineCopies::default(),
             overflows: OverflowSlots::default(),
         }
     }
@@ -272,6 +275,9 @@ impl Table {
 
     /// Ends a slot that is in use. It then no longer counts against the limits.
     pub(crate) fn end(&mut self, number: u32, limiter: &mut Limiter) {
+        if let Some(slot) = self.slots.get(number) {
+            self.baselines.note_end(slot, &self.schema);
+        }
         if let Some(slot) = self.slots.get_mut(number) {
             if self.successor.is_none() && !slot.head.is_overflow {
                 limiter.release(self.schema.series(), self.schema.services(slot.labels()));

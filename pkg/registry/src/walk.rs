@@ -37,6 +37,11 @@ impl<'a> Walk<'a> {
         Self { step, ..self }
     }
 
+    /// Returns the table, without yielding the lock.
+    pub(crate) fn table(&mut self) -> Option<&mut Table> {
+        Some(self.tables.get_mut(self.index)?.0)
+    }
+
     /// Lets waiting threads take the lock, then returns the numbers of the next slots. They all exist.
     pub(crate) fn next_step(&mut self) -> Option<(&mut Tables, Range<u32>)> {
         MutexGuard::bump(&mut self.tables);
