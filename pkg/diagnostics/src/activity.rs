@@ -87,6 +87,8 @@ pub struct Activity {
 struct Recorded {
     /// `None` while nothing is recorded.
     baselines: Option<Baselines>,
+    /// The time at which the baselines last started again for a replaced table.
+    renewed_ms: Option<i64>,
     hours: HashMap<Box<str>, LastHour>,
     detector: Detector,
     /// Whether spans may be waiting in Kafka, as of the last collection.
@@ -259,7 +261,6 @@ impl Activity {
         let mut recorded = self.recorded.lock();
         recorded.viewed_ms = Some(now_ms);
         let is_allowed = self.retain_if_allowed(&mut recorded, source, now_ms);
-        let is_outdated = recorded.is_outdated(source);
         recorded.judge(source, &self.tallies, now_ms);
         let verdict = recorded.detector.verdict().clone();
         let Some(baselines) = &recorded.baselines else {
@@ -278,12 +279,15 @@ impl Activity {
             }
             return ActivityReport { verdict, ..report };
         };
-        // Baselines that have just been renewed cover no time, so this view has averages, too.
+        // Baselines that have just been renewed cover too few pushes, so this view has averages, too.
+        let is_too_new = recorded
+            .renewed_ms
+            .is_some_and(|renewed_ms| (now_ms - renewed_ms).abs() < VERDICT_INTERVAL_MS);
         let totals = Baseline::default();
         let mut report = read_report(
             source,
             (&recorded.operations, &verdict.problems),
-            if is_outdated {
+            if is_too_new {
                 &totals
             } else {
                 &baselines.older
@@ -316,21 +320,25 @@ impl Recorded {
         });
     }
 
-    /// Returns whether settings have replaced a table of the baselines, for example by one with other buckets.
-    fn is_outdated(&self, source: TenantSeries<'_>) -> bool {
+    /// Starts the baselines again if settings have replaced one of their tables, for example by one with other buckets.
+    /// Otherwise the time since the baselines would look like a time without spans.
+    fn renew_if_outdated(&mut self, source: TenantSeries<'_>, tallies: &SpanTallies, now_ms: i64) {
         let current = tables(source);
-        let mut all = self
+        let is_outdated = self
             .baselines
             .iter()
-            .flat_map(|it| [&it.older, &it.newer, &it.judged]);
-        all.any(|baseline| baseline.is_outdated(&current))
+            .flat_map(|it| [&it.older, &it.newer, &it.judged])
+            .any(|baseline| baseline.is_outdated(&current));
+        if is_outdated {
+            self.start(source, tallies, now_ms);
+            self.renewed_ms = Some(now_ms);
+            // They belong to the time that is left out.
+            tallies.take_late_spans();
+        }
     }
 
     fn judge(&mut self, source: TenantSeries<'_>, tallies: &SpanTallies, now_ms: i64) {
-        // The time since the baselines is left out, because it would look like a time without spans.
-        if self.is_outdated(source) {
-            self.start(source, tallies, now_ms);
-        }
+        self.renew_if_outdated(source, tallies, now_ms);
         if let Some(Baselines { judged, .. }) = &mut self.baselines
             // A view can read the clock before a collection, and get the lock after it.
             && (now_ms - judged.at_ms()).abs() >= VERDICT_INTERVAL_MS
@@ -358,8 +366,8 @@ impl Recorded {
     }
 
     fn advance(&mut self, source: TenantSeries<'_>, tallies: &SpanTallies, now_ms: i64) {
-        let is_outdated = self.is_outdated(source);
-        let Some(baselines) = self.baselines.as_mut().filter(|_| !is_outdated) else {
+        self.renew_if_outdated(source, tallies, now_ms);
+        let Some(baselines) = &mut self.baselines else {
             self.start(source, tallies, now_ms);
             return;
         };

@@ -26,9 +26,9 @@ const FIRST_HALF_OCTAVE: i32 = -20;
 /// The number of those buckets.
 const HALF_OCTAVES: usize = 34;
 
-/// The most ended label sets that a baseline keeps for each table. A lower limit must not turn a flood of series
-/// into copies of their labels.
-const MAX_ENDED: usize = 10_000;
+/// The size of the ended label sets from which a baseline keeps no further ones of a table, in bytes. A lower limit
+/// must not turn a flood of series into copies of their labels.
+const MAX_ENDED_BYTES: usize = 2 << 20;
 /// The position of a slot that has no numbers in a copy, so that all its counts are new.
 const NO_NUMBERS: usize = usize::MAX;
 
@@ -55,6 +55,7 @@ struct BaselineTable {
     starts: Vec<usize>,
     /// The label sets that have counted and ended since the copy, by slot and order of their ends.
     ended: BTreeMap<(u32, usize), EndedLabelSet>,
+    ended_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -108,7 +109,8 @@ impl Baseline {
     pub fn postpone(&mut self, at_ms: i64) {
         self.at_ms = self.at_ms.max(at_ms);
         for (_, copy) in &self.tables {
-            copy.lock().ended.clear();
+            let mut copy = copy.lock();
+            (copy.ended, copy.ended_bytes) = Default::default();
         }
     }
 
@@ -120,7 +122,8 @@ impl Baseline {
             && current.iter().any(|id| self.copy_of(id).is_none())
     }
 
-    /// Returns the memory use in bytes.
+    /// Returns the memory use in bytes, without ended label sets. These go with the next baseline, so they must not
+    /// make other tenants lose their activity.
     pub fn size(&self) -> usize {
         self.tables.iter().map(|(_, copy)| copy.lock().size()).sum()
     }
@@ -228,15 +231,7 @@ impl BaselineCopies {
 
 impl BaselineTable {
     fn size(&self) -> usize {
-        let size = |ended: &EndedLabelSet| {
-            // The nodes of the tree are about half full.
-            2 * size_of::<((u32, usize), EndedLabelSet)>()
-                + ended.labels.len()
-                + size_of_val(&*ended.increase)
-        };
-        self.numbers.capacity()
-            + self.starts.capacity() * size_of::<usize>()
-            + self.ended.values().map(size).sum::<usize>()
+        self.numbers.capacity() + self.starts.capacity() * size_of::<usize>()
     }
 
     fn note_end(&mut self, slot: Slot<'_>, counts: &mut [f64]) {
@@ -250,15 +245,18 @@ impl BaselineTable {
         if let Some(start) = self.starts.get_mut(number) {
             *start = NO_NUMBERS;
         }
-        let order = self.ended.len();
-        if order < MAX_ENDED && counts.iter().any(|count| *count > 0.0) {
+        if self.ended_bytes < MAX_ENDED_BYTES && counts.iter().any(|count| *count > 0.0) {
             let ended = EndedLabelSet {
                 labels: slot.labels().as_bytes().into(),
                 is_overflow: slot.head.is_overflow,
                 started_ms: slot.head.started_ms,
                 increase: Box::from(&*counts),
             };
-            self.ended.insert((slot.number, order), ended);
+            // The nodes of the tree are about half full.
+            self.ended_bytes += 2 * size_of::<((u32, usize), EndedLabelSet)>()
+                + ended.labels.len()
+                + size_of_val(counts);
+            self.ended.insert((slot.number, self.ended.len()), ended);
         }
     }
 

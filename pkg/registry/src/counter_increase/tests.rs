@@ -164,6 +164,22 @@ fn native_histograms_have_buckets_that_grow_by_the_square_root_of_two() {
     }
 }
 
+#[test]
+fn ended_label_sets_are_limited_in_bytes_and_do_not_add_to_the_size() {
+    let registry = Registry::new(Limits::default(), 1);
+    let table = registry.add_table(spans());
+    let baseline = registry.baseline(&[&table], 10);
+    for number in 0..3_000 {
+        push(&registry, &table, 20, &format!("{number:01000}"), 1.0);
+    }
+    end_series(&registry, 30);
+    let mut kept = 0;
+    registry.increases(&table, &baseline, 40, |_| kept += 1);
+    // 2 MiB, of which each takes a little more than its name.
+    assert!((1_500..2_000).contains(&kept), "{kept}");
+    assert_eq!(baseline.size(), 0);
+}
+
 proptest! {
     /// forall spans of any scale, and ends of series between them: the increases are those of the spans after the baseline.
     #[test]

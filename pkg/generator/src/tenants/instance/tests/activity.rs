@@ -319,6 +319,8 @@ fn assert_steady_rates(mut tenant: Tenant) {
             .collect();
         chart.dedup();
         assert_eq!(chart, [2.0], "step {step}");
+        let again = tenant.instance.activity(None);
+        assert_eq!(service(&again, "bank").requests.per_second, 2.0);
         tenant.instance.collect(CollectionKind::Periodic);
     }
 }
