@@ -163,9 +163,9 @@ impl<'a> Delivery<'a> {
         let fails_for_all = !has_response
             || cause == Some(FailureCause::Unavailable)
             || matches!(attempt, Attempt::Redirected { .. });
-        destination.track_outage(fails_for_all);
         let (breaker, endpoint) = (&destination.breaker, &destination.name);
         let queue = Arc::as_ptr(self.queue).addr();
+        destination.track_outage(queue, fails_for_all);
         let transition = match fails_for_all {
             true => breaker.record_failure(queue, start, Instant::now(), rand::random()),
             false => breaker.record_response(),

@@ -65,8 +65,8 @@ pub(crate) struct Destination {
     pub(super) last_failure: Mutex<Option<LastError>>,
     /// Whether the last attempt, of any tenant, got no response.
     is_unreachable: AtomicBool,
-    /// Whether an outage has begun whose end is not in the log yet.
-    had_outage: AtomicBool,
+    /// The address of the queue that last found the destination down; 0 once the recovery is in the log.
+    failed_queue: AtomicUsize,
     recovery_log: LogThrottle,
     /// The end of the time without native histograms, in milliseconds since the Unix epoch.
     without_histograms_until_ms: AtomicI64,
@@ -118,7 +118,7 @@ impl Destination {
             ),
             last_failure: Mutex::default(),
             is_unreachable: AtomicBool::new(false),
-            had_outage: AtomicBool::new(false),
+            failed_queue: AtomicUsize::new(0),
             recovery_log: LogThrottle::new(FAILURE_LOG_INTERVAL),
             without_histograms_until_ms: AtomicI64::new(i64::MIN),
             logged_histograms: AtomicBool::new(false),
@@ -167,12 +167,15 @@ impl Destination {
     }
 
     /// Records whether an attempt found the destination down, and logs the end of an outage. The circuit
-    /// breaker cannot report that for a few tenants, because it stays closed.
-    pub(super) fn track_outage(&self, is_down: bool) {
+    /// breaker cannot report that for a few tenants, because it stays closed. Only the queue that has
+    /// failed shows a recovery, because a destination can be down for one tenant alone.
+    pub(super) fn track_outage(&self, queue: usize, is_down: bool) {
         if is_down {
-            self.had_outage.store(true, Ordering::Relaxed);
-        } else if self.had_outage.load(Ordering::Relaxed) && self.recovery_log.admit().is_some() {
-            self.had_outage.store(false, Ordering::Relaxed);
+            self.failed_queue.store(queue, Ordering::Relaxed);
+        } else if self.failed_queue.load(Ordering::Relaxed) == queue
+            && self.recovery_log.admit().is_some()
+        {
+            self.failed_queue.store(0, Ordering::Relaxed);
             tracing::info!(endpoint = self.name, "destination responds again");
         }
     }
