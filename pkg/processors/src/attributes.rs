@@ -4,7 +4,8 @@
 pub mod id_padding;
 pub(crate) mod semantic_conventions;
 
-use otlp::fields::key_value;
+use encoding::protobuf::{WireType, short_tag};
+use otlp::fields::{any_value, key_value};
 use otlp::{AnyValue, KeyValue, ResourceSpans, ScopeSpans, WireError};
 use registry::{KeyHasher, LaneKey};
 
@@ -84,6 +85,52 @@ fn shape_of(middle: u8, last: u8) -> u32 {
     1 << (middle.wrapping_add(last.wrapping_mul(3)) & 31)
 }
 
+/// Compares two keys. For the usual lengths, comparing both ends covers all bytes, and needs no call of `memcmp`.
+#[inline(always)]
+fn is_same_key(one: &[u8], other: &[u8]) -> bool {
+    #[inline(always)]
+    fn has_same_ends<const N: usize>(one: &[u8], other: &[u8]) -> bool {
+        one.first_chunk::<N>() == other.first_chunk() && one.last_chunk::<N>() == other.last_chunk()
+    }
+    match one.len() {
+        length if length != other.len() => false,
+        8..=16 => has_same_ends::<8>(one, other),
+        17..=32 => has_same_ends::<16>(one, other),
+        _ => one == other,
+    }
+}
+
+/// Decodes a value from [`KeyValue::split_key`], if that is nothing but an integer of at most three bytes, such as a
+/// status code or a port.
+#[inline]
+fn short_int(value: &[u8]) -> Option<i64> {
+    const VALUE: u8 = key_value::VALUE_TAG;
+    const INT: u8 = short_tag(any_value::INT_VALUE, WireType::Varint);
+    let (low, middle, high) = match *value {
+        [VALUE, 2, INT, low @ ..0x80] => (low, 0, 0),
+        [VALUE, 3, INT, low @ 0x80..=0xff, middle @ ..0x80] => (low, middle, 0),
+        [
+            VALUE,
+            4,
+            INT,
+            low @ 0x80..=0xff,
+            middle @ 0x80..=0xff,
+            high @ ..0x80,
+        ] => (low, middle, high),
+        _ => return None,
+    };
+    Some(i64::from(low & 0x7f) | i64::from(middle & 0x7f) << 7 | i64::from(high) << 14)
+}
+
+/// Returns whether a flag is set. Zipkin's tags are always text.
+#[inline]
+pub(crate) fn is_true(value: Option<AnyValue<'_>>) -> bool {
+    matches!(
+        value,
+        Some(AnyValue::Bool(true) | AnyValue::String(b"true"))
+    )
+}
+
 /// The position of a wanted key in the values of a resource or span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyIndex(usize);
@@ -129,6 +176,12 @@ impl From<KeyIndex> for KeySet {
     #[inline]
     fn from(key: KeyIndex) -> Self {
         Self(1 << (key.0 % 64))
+    }
+}
+
+impl From<&[KeyIndex]> for KeySet {
+    fn from(keys: &[KeyIndex]) -> Self {
+        Self(keys.iter().fold(0, |all, key| all | Self::from(*key).0))
     }
 }
 
@@ -195,7 +248,7 @@ impl WantedKeys {
     fn find(&self, key: &[u8]) -> Option<usize> {
         let mut index = *self.by_length.get(key.len().min(LENGTHS - 1))?;
         while let Some(wanted) = self.keys.get(index as usize) {
-            if *wanted.key == *key {
+            if is_same_key(&wanted.key, key) {
                 return Some(index as usize);
             }
             index = wanted.next;
@@ -271,10 +324,13 @@ impl WantedKeys {
             return Ok(KeySet::default());
         };
         if let Some(value @ None) = values.get_mut(index) {
-            *value = Some(match KeyValue::short_string(rest) {
-                Some(text) => AnyValue::String(text),
-                None => KeyValue::parse(attribute)?.value,
-            });
+            if let Some(text) = KeyValue::short_string(rest) {
+                *value = Some(AnyValue::String(text));
+            } else if let Some(number) = short_int(rest) {
+                *value = Some(AnyValue::Int(number));
+            } else {
+                *value = Some(KeyValue::parse(attribute)?.value);
+            }
         }
         Ok(KeyIndex(index).into())
     }
@@ -283,7 +339,7 @@ impl WantedKeys {
 /// The wanted values of a resource and of one of its spans.
 #[derive(Clone, Copy, Debug)]
 pub struct Values<'v, 'a> {
-    /// The values of the resource, by the index of their key.
+    /// The values of the resource, by the index of their key. Missing values at the end may be left out.
     pub resource: &'v [Option<AnyValue<'a>>],
     /// The values of the span, by the index of their key.
     pub span: &'v [Option<AnyValue<'a>>],
@@ -341,6 +397,38 @@ mod tests {
         assert_eq!(values.dimension(method), Some(AnyValue::String(b"GET")));
         assert_eq!(values.in_span(route), Some(AnyValue::Int(7)));
         assert_eq!(values.in_resource(route), None);
+    }
+
+    #[test]
+    fn keys_differ_by_any_byte() {
+        for length in 0..40 {
+            let key = vec![b'k'; length];
+            assert!(is_same_key(&key, &key));
+            assert!(!is_same_key(&key, &vec![b'k'; length + 1]));
+            for place in 0..length {
+                let mut other = key.clone();
+                other[place] = b'x';
+                assert!(!is_same_key(&key, &other), "{place} of {length}");
+            }
+        }
+    }
+
+    #[test]
+    fn short_integers_are_those_of_the_full_parser() {
+        let bytes = [0, 1, 0x7f, 0x80, 0x95, 0xff];
+        for choice in 0..216 {
+            let varint = [choice % 6, choice / 6 % 6, choice / 36].map(|it| bytes[it]);
+            for (length, stated) in (1..=3).flat_map(|it| [(it, 2), (it, 3), (it, 4)]) {
+                let value = [&[0x12, stated, 0x18], &varint[..length]].concat();
+                if let Some(number) = short_int(&value) {
+                    assert_eq!(
+                        KeyValue::parse(&value).unwrap().value,
+                        AnyValue::Int(number)
+                    );
+                }
+            }
+        }
+        assert_eq!(short_int(&[0x12, 4, 0x18, 0xff, 0xff, 3]), Some(65_535));
     }
 
     #[test]

@@ -7,7 +7,8 @@
 //! [`api::processors`] declares the processors, and [`Processors`] has their code for one version of the settings.
 //!
 //! The processors share these steps: [`attributes`] extracts values, `span_filter` selects spans, `span_multiplier` weighs
-//! them, and [`labels`] names their series. [`problems`] and [`query_counters`] write series without reading pushes.
+//! them, `span_status` decides which have failed, and [`labels`] names their series.
+//! [`problems`] and [`query_counters`] write series without reading pushes.
 
 pub mod attributes;
 pub mod filter_watch;
@@ -19,11 +20,13 @@ pub mod query_counters;
 pub mod rule;
 pub mod service_graphs;
 mod shared;
+mod span_fields;
 pub(crate) mod span_filter;
 pub mod span_ledger;
 pub mod span_metrics;
 pub(crate) mod span_multiplier;
 pub mod span_reading;
+mod span_status;
 pub mod time_slack;
 
 use api::processors::ProcessorKind;
@@ -40,12 +43,14 @@ use self::span_metrics::target_info::TargetInfo;
 use crate::attributes::{Values, WantedKeys};
 use crate::labels::possible_labels::PossibleLabels;
 use crate::rule::Rule;
+use crate::span_status::StatusKeys;
 
 /// The enabled processors of a tenant, compiled from its settings.
 #[derive(Debug)]
 pub struct Processors {
     /// The attributes that any processor needs, extracted in one pass.
     pub wanted: WantedKeys,
+    status_keys: StatusKeys,
     /// Requests, errors and durations; `None` if switched off.
     pub span_metrics: Option<SpanMetrics>,
     /// Edges between services; `None` if switched off.
@@ -101,7 +106,9 @@ impl Processors {
         let span_metrics = SpanMetrics::new(config, &mut wanted);
         let service_graphs = ServiceGraphs::new(config, &mut wanted);
         let host_info = HostInfo::new(config, &mut wanted);
+        let graphs = service_graphs.as_ref().map(|_| &config.service_graphs);
         Self {
+            status_keys: StatusKeys::new(span_metrics.is_some(), graphs, &mut wanted),
             wanted,
             span_metrics,
             service_graphs,

@@ -31,7 +31,7 @@ pub use self::pair::outcome_recorder::{MatchEvent, MatchedSpan};
 pub(crate) use self::read::half_edge::HalfEdge;
 use self::read::half_edge::Role;
 use self::read::span_links;
-use self::read::span_roles::{self, SpanRoles, kind};
+use self::read::span_roles::SpanRoles;
 pub use self::rules::EdgeRules;
 pub use self::saved::half_edge_transfer::EdgeTransfer;
 pub use self::saved::half_edge_transfer::ReceivedHalfEdges;
@@ -45,8 +45,10 @@ use crate::histogram_kind::histogram_kind;
 use crate::labels::lane_key_encoding::{key_of_settings, write_raw};
 use crate::labels::relabelling::Relabelling;
 use crate::labels::{LabelLimits, ReservedNames, label_name};
+use crate::span_fields::{Parent, kind};
 use crate::span_filter::{FilterMemo, SpanFilter};
 use crate::span_multiplier::SpanMultiplier;
+use crate::span_status::SpanStatus;
 
 /// Names for data of a half-edge that is stored with the labels of its dimensions. No dimension can
 /// have such a name, because label names contain no dot.
@@ -274,7 +276,7 @@ impl ServiceGraphs {
     #[inline]
     pub(crate) fn process(
         &self,
-        span: &Span<'_>,
+        (span, status): (&Span<'_>, SpanStatus),
         (values, keys): (Values<'_, '_>, KeySet),
         resource: ResourceSide,
         scratch: &mut Vec<u8>,
@@ -294,7 +296,6 @@ impl ServiceGraphs {
             kind::INTERNAL if self.rules.bridge => (Role::Internal, false),
             _ => return Outcome::OtherKind,
         };
-        let response = self.roles.response(values);
         let parent_span_id = padded(span.parent_span_id);
         let duration_ns = span.duration_nanos();
         let is_poll = kind == kind::CONSUMER && self.roles.is_poll(span, values);
@@ -307,12 +308,12 @@ impl ServiceGraphs {
             shares_id: kind == kind::SERVER && self.roles.shares_id(values),
             is_poll,
             // The span around a polling loop may never end.
-            has_local_parent: is_poll && span_roles::declares_local_parent(span),
+            has_local_parent: is_poll && Parent::declared_by(span) == Parent::Local,
             is_broker_request: span.kind == kind::CLIENT
                 && role != Role::Client
                 && self.rules.count_unpaired,
-            response,
-            is_failed: self.roles.is_failed(span, values, response),
+            response: self.roles.response(status),
+            is_failed: self.roles.is_failed(status),
             is_sampled: span.is_sampled(),
             duration_ns,
             boundary_ns: match role {

@@ -78,6 +78,15 @@ impl SpanMultiplier {
     /// span, or else from that of its resource.
     #[inline]
     pub(crate) fn weight(&self, span: &Span<'_>, values: Values<'_, '_>) -> Weight {
+        match self.tracestate || self.attribute.is_some() {
+            true => self.read_weight(span, values),
+            false => Weight::Is(1.0),
+        }
+    }
+
+    /// Reads the weight. It is a separate function, so that tenants without weights need no call.
+    #[inline(never)]
+    fn read_weight(&self, span: &Span<'_>, values: Values<'_, '_>) -> Weight {
         if self.tracestate
             && let Some(weight) = tracestate_weight(span.trace_state)
         {

@@ -22,6 +22,7 @@ use crate::service_graphs::{HalfEdge, Outcome, ResourceSide, ServiceGraphs};
 use crate::span_filter::FilterMemo;
 use crate::span_ledger::{DiscardReason, Ledger};
 use crate::span_metrics::SpanMetrics;
+use crate::span_status::SpanStatus;
 use crate::time_slack::{TimeSlack, has_no_time};
 
 use self::separate_counters::CounterUpdates;
@@ -46,26 +47,25 @@ pub struct ProcessedPush<'a, 'p> {
     /// Whether a lane did not know the key of one of the updates of span metrics.
     pub has_new_keys: bool,
     span_updates: Vec<Update>,
-    /// The encoded span of each update, and the index of its resource.
-    span_sources: Vec<(&'a [u8], u32)>,
+    /// The encoded span of each update, and its resource.
+    span_sources: Vec<(&'a [u8], ResourceRange)>,
     /// The class of each update's span.
     classified: Vec<ClassifiedSpan>,
     counter_updates: CounterUpdates<'a>,
     target_info_updates: Vec<Update>,
     target_info_sources: Vec<ResourceSpans<'a>>,
     half_edges: Vec<HalfEdge>,
-    /// The encoded spans of the half-edges, and the indexes of their resources.
-    half_edge_sources: Vec<(&'a [u8], u32)>,
+    /// The encoded spans of the half-edges, and their resources.
+    half_edge_sources: Vec<(&'a [u8], ResourceRange)>,
     host_updates: Vec<Update>,
-    /// The index of each host's resource.
-    host_sources: Vec<u32>,
+    /// The resource of each host.
+    host_sources: Vec<ResourceRange>,
     /// Spans of resources with a host.
     host_span_count: u64,
     /// Spans that reached the processors.
     accepted_spans: u64,
     /// The wanted attribute values of all resources, one resource after the other.
     resource_values: Vec<Option<AnyValue<'a>>>,
-    resource_count: u32,
     span_values: Vec<Option<AnyValue<'a>>>,
     /// The wanted keys that the current span has.
     span_keys: KeySet,
@@ -75,6 +75,13 @@ pub struct ProcessedPush<'a, 'p> {
     is_weight_invalid: bool,
 }
 
+/// The part of [`ProcessedPush::resource_values`] that belongs to one resource.
+#[derive(Clone, Copy, Debug)]
+struct ResourceRange {
+    start: u32,
+    end: u32,
+}
+
 /// The resource whose spans are read at the moment.
 #[derive(Clone, Copy)]
 struct CurrentResource<'a> {
@@ -82,9 +89,32 @@ struct CurrentResource<'a> {
     key: LaneKey,
     calls_key: LaneKey,
     events_key: LaneKey,
-    index: u32,
+    range: ResourceRange,
     has_target: bool,
     side: ResourceSide,
+}
+
+impl ResourceRange {
+    /// Returns the range from `start` to the last value that is set, and removes the rest. Nearly all wanted keys are
+    /// those of spans, and would take more than a kilobyte for each resource.
+    fn trimmed(all: &mut Vec<Option<AnyValue<'_>>>, start: usize) -> Self {
+        let own = all.split_at(start).1;
+        let length = own
+            .iter()
+            .rposition(Option::is_some)
+            .map_or(0, |last| last + 1);
+        all.truncate(start + length);
+        Self {
+            start: start as u32,
+            end: all.len() as u32,
+        }
+    }
+
+    #[inline]
+    fn of<'v, 'a>(self, all: &'v [Option<AnyValue<'a>>]) -> &'v [Option<AnyValue<'a>>] {
+        let range = self.start as usize..self.end as usize;
+        all.get(range).expected().unwrap_or_default()
+    }
 }
 
 impl CurrentResource<'_> {
@@ -138,7 +168,6 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             host_span_count: 0,
             accepted_spans: 0,
             resource_values: Vec::new(),
-            resource_count: 0,
             span_values: vec![None; processors.wanted.len()],
             span_keys: KeySet::default(),
             scratch: Vec::new(),
@@ -152,8 +181,6 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
     }
 
     fn read_resource_spans(&mut self, resource_spans: ResourceSpans<'a>) -> Result<(), WireError> {
-        let index = self.resource_count;
-        self.resource_count += 1;
         let wanted = &self.processors.wanted;
         let start = self.resource_values.len();
         self.resource_values.resize(start + wanted.len(), None);
@@ -171,8 +198,9 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             }
         }
         wanted.collect_whole_resource(resource_spans, values);
+        let range = ResourceRange::trimmed(&mut self.resource_values, start);
         let values = Values {
-            resource: values,
+            resource: range.of(&self.resource_values),
             span: &[],
         };
         let mut current = CurrentResource {
@@ -180,7 +208,7 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             key: LaneKey::default(),
             calls_key: LaneKey::default(),
             events_key: LaneKey::default(),
-            index,
+            range,
             // With target info off, it counts as done, so that each span checks only this flag.
             has_target: self.processors.target_info().is_none(),
             side: ResourceSide::default(),
@@ -195,7 +223,7 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
         for scope_spans in resource_spans.scope_spans() {
             let scope_spans = scope_spans?;
             if wanted.has_scope {
-                self.read_scope_spans(scope_spans, index, &mut current)?;
+                self.read_scope_spans(scope_spans, range, &mut current)?;
                 continue;
             }
             for span in scope_spans.spans() {
@@ -203,12 +231,11 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             }
         }
         let hosts = self.host_updates.len();
-        self.add_host(host, index, self.accepted_spans - before);
+        self.add_host(host, range, self.accepted_spans - before);
         if self.accepted_spans == before && self.host_updates.len() == hosts {
             // An empty resource takes two bytes of the request. Without this, a request of many
             // of them would take far more memory than its size.
             self.resource_values.truncate(start);
-            self.resource_count = index;
         }
         Ok(())
     }
@@ -218,34 +245,39 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
     fn read_scope_spans(
         &mut self,
         scope_spans: ScopeSpans<'a>,
-        resource: u32,
+        resource: ResourceRange,
         current: &mut CurrentResource<'a>,
     ) -> Result<(), WireError> {
         let wanted = &self.processors.wanted;
-        let mut values = resource_values(&self.resource_values, wanted.len(), resource).to_vec();
+        let mut values = Vec::with_capacity(wanted.len());
+        values.extend_from_slice(resource.of(&self.resource_values));
+        values.resize(wanted.len(), None);
         wanted.collect_scope(scope_spans, &mut values);
         let of_scope = Values {
             resource: &values,
             span: &[],
         };
         current.set_keys(self.processors, of_scope, &mut self.scratch);
-        current.index = self.resource_count;
-        self.resource_count += 1;
         let start = self.resource_values.len();
         self.resource_values.append(&mut values);
+        current.range = ResourceRange::trimmed(&mut self.resource_values, start);
         let before = self.accepted_spans;
         for span in scope_spans.spans() {
             self.read_span(span?, current)?;
         }
         if self.accepted_spans == before {
             self.resource_values.truncate(start);
-            self.resource_count = current.index;
         }
         Ok(())
     }
 
     /// Adds the host of a resource that has `spans` spans.
-    fn add_host(&mut self, host: Result<Option<Update>, InvalidLabels>, resource: u32, spans: u64) {
+    fn add_host(
+        &mut self,
+        host: Result<Option<Update>, InvalidLabels>,
+        resource: ResourceRange,
+        spans: u64,
+    ) {
         let discarded = &mut self.ledger[ProcessorKind::HostInfo].discarded;
         match host {
             Ok(Some(update)) => {
@@ -298,11 +330,16 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
         // Each processor reads the weight, but an invalid one is counted once for each span.
         self.is_weight_invalid = false;
         let processors = self.processors;
+        let values = Values {
+            resource: &[],
+            span: &self.span_values,
+        };
+        let status = processors.status_keys.read(&span, values, keys);
         if let Some(service_graphs) = &processors.service_graphs {
-            self.process_service_graphs(service_graphs, &span, current);
+            self.process_service_graphs(service_graphs, &span, status, current);
         }
         if let Some(span_metrics) = &processors.span_metrics {
-            self.process_span_metrics(span_metrics, &span, current)?;
+            self.process_span_metrics(span_metrics, &span, status, current)?;
         }
         self.ledger.invalid_weights += u64::from(self.is_weight_invalid);
         Ok(())
@@ -317,15 +354,15 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
         &mut self,
         service_graphs: &ServiceGraphs,
         span: &Span<'a>,
+        status: SpanStatus,
         current: &CurrentResource<'a>,
     ) {
-        let keys = self.processors.wanted.len();
         let values = Values {
-            resource: resource_values(&self.resource_values, keys, current.index),
+            resource: current.range.of(&self.resource_values),
             span: &self.span_values,
         };
         let outcome = service_graphs.process(
-            span,
+            (span, status),
             (values, self.span_keys),
             current.side,
             &mut self.scratch,
@@ -341,13 +378,13 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             Outcome::NoService => discarded.add(DiscardReason::NoServiceName, 1),
             Outcome::Half(half) => {
                 self.half_edges.push(HalfEdge { source, ..half });
-                self.half_edge_sources.push((span.message, current.index));
+                self.half_edge_sources.push((span.message, current.range));
             }
             Outcome::Linked(half) => {
                 let half = HalfEdge { source, ..half };
                 self.half_edges
                     .extend(service_graphs.half_edges_of_links(half, span));
-                self.half_edge_sources.push((span.message, current.index));
+                self.half_edge_sources.push((span.message, current.range));
             }
             Outcome::Bridge(half) => {
                 discarded.add(DiscardReason::KindNotApplicable, 1);
@@ -362,14 +399,11 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
         &mut self,
         span_metrics: &SpanMetrics,
         span: &Span<'a>,
+        status: SpanStatus,
         current: &mut CurrentResource<'a>,
     ) -> Result<(), WireError> {
         let values = Values {
-            resource: resource_values(
-                &self.resource_values,
-                self.processors.wanted.len(),
-                current.index,
-            ),
+            resource: current.range.of(&self.resource_values),
             span: &self.span_values,
         };
         let update = span_metrics.process(
@@ -385,12 +419,10 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             discarded.add(DiscardReason::SpanMetricsFiltered, 1);
             return Ok(());
         };
-        let classified = span_metrics
-            .classifier
-            .classify(span, values, self.span_keys);
+        let classified = span_metrics.classifier.classify(span, values, status);
         self.classified.push(classified);
         self.span_updates.push(update);
-        self.span_sources.push((span.message, current.index));
+        self.span_sources.push((span.message, current.range));
         if span_metrics.calls.is_some() || span_metrics.events.is_some() {
             self.process_separate_counters(span_metrics, span, current, update.weight);
         }
@@ -420,15 +452,6 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
     pub fn stored_spans(&self) -> Option<StoredSpans> {
         self.acceptance.stored
     }
-}
-
-fn resource_values<'v, 'a>(
-    all: &'v [Option<AnyValue<'a>>],
-    keys: usize,
-    index: u32,
-) -> &'v [Option<AnyValue<'a>>] {
-    let start = index as usize * keys;
-    all.get(start..start + keys).expected().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use otlp::Span;
 use registry::{InvalidLabels, Registry};
 use telemetry::Expected as _;
 
-use super::{ProcessedPush, resource_values};
+use super::{ProcessedPush, ResourceRange};
 use crate::Tables;
 use crate::attributes::Values;
 use crate::service_graphs::{EdgeStore, EdgeUpdates};
@@ -95,7 +95,6 @@ impl<'a> ProcessedPush<'a, '_> {
         let (Some(host_info), Some(table)) = (&self.processors.host_info, &tables.hosts) else {
             return;
         };
-        let keys = self.processors.wanted.len();
         registry.apply(table, &self.host_updates, now_ms, |index, labels| {
             let resource = *self
                 .host_sources
@@ -103,7 +102,7 @@ impl<'a> ProcessedPush<'a, '_> {
                 .expected()
                 .ok_or(InvalidLabels)?;
             let values = Values {
-                resource: resource_values(&self.resource_values, keys, resource),
+                resource: resource.of(&self.resource_values),
                 span: &[],
             };
             host_info.labels(values, labels)
@@ -124,7 +123,7 @@ impl<'a> ProcessedPush<'a, '_> {
     /// Parses a span again to write its labels. This happens only where a lane meets a new key.
     pub(super) fn reparse_for_labels(
         &self,
-        source: Option<&(&'a [u8], u32)>,
+        source: Option<&(&'a [u8], ResourceRange)>,
         labels: impl FnOnce(&Span<'a>, Values<'_, 'a>) -> Result<(), InvalidLabels>,
     ) -> Result<(), InvalidLabels> {
         let (message, resource) = *source.expected().ok_or(InvalidLabels)?;
@@ -135,7 +134,7 @@ impl<'a> ProcessedPush<'a, '_> {
         });
         let span = span.ok().expected().ok_or(InvalidLabels)?;
         let values = Values {
-            resource: resource_values(&self.resource_values, wanted.len(), resource),
+            resource: resource.of(&self.resource_values),
             span: &values,
         };
         labels(&span, values)

@@ -7,7 +7,7 @@ use otlp::{AnyValue, Span, WireError};
 use registry::{InvalidLabels, LaneKey, Registry, Update};
 use telemetry::Expected as _;
 
-use super::{CurrentResource, ProcessedPush, resource_values};
+use super::{CurrentResource, ProcessedPush};
 use crate::Tables;
 use crate::attributes::{Values, WantedKeys};
 use crate::span_metrics::SpanMetrics;
@@ -42,7 +42,7 @@ impl<'a> ProcessedPush<'a, '_> {
         let wanted = &self.processors.wanted;
         let updates = &mut self.counter_updates;
         let values = Values {
-            resource: resource_values(&self.resource_values, wanted.len(), resource.index),
+            resource: resource.range.of(&self.resource_values),
             span: &self.span_values,
         };
         let scratch = &mut self.scratch;

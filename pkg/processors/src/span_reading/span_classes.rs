@@ -1,36 +1,24 @@
 //! Finds which spans of a push are requests and which have failed, for the verdict and the pages. No series
 //! depends on this.
 
-use api::requests::{ERROR_KEY, GRPC_CODE_KEYS, HTTP_CODE_KEYS, Place, Response, SpanClass};
+use api::requests::{Place, Response, SpanClass};
 use hashbrown::HashMap;
 use otlp::{AnyValue, Span};
 use registry::LaneKey;
 
-use super::{ProcessedPush, resource_values};
+use super::ProcessedPush;
 use crate::attributes::id_padding::padded;
 use crate::attributes::semantic_conventions::names;
-use crate::attributes::{KeyIndex, KeySet, Values, WantedKeys};
+use crate::attributes::{KeyIndex, Values, WantedKeys};
+use crate::span_fields::{Parent, kind};
+use crate::span_status::SpanStatus;
 
 /// The most ancestors of a span that are searched. Spans can form a cycle.
 const MAX_DEPTH: usize = 16;
 
-/// The values of `SpanKind` in OTLP.
-const UNSPECIFIED: i32 = 0;
-const INTERNAL: i32 = 1;
-const SERVER: i32 = 2;
-const CONSUMER: i32 = 5;
-/// The bits of `SpanFlags` in OTLP that describe the parent.
-const HAS_IS_REMOTE: u32 = 0x100;
-const IS_REMOTE: u32 = 0x200;
-
 /// The attributes that classify a span.
 #[derive(Debug)]
 pub(crate) struct SpanClassifier {
-    http_codes: [KeyIndex; 2],
-    grpc_codes: [KeyIndex; 2],
-    error: KeyIndex,
-    /// All keys above.
-    response_keys: KeySet,
     /// The operation of a messaging span, under each of its names.
     operations: Vec<KeyIndex>,
     service_name: KeyIndex,
@@ -44,7 +32,8 @@ pub(super) struct ClassifiedSpan {
     parent_id: u64,
     class: SpanClass,
     role: Role,
-    parent: Parent,
+    /// `None` for a root span.
+    parent: Option<Parent>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,63 +44,35 @@ enum Role {
     Caller,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Parent {
-    None,
-    Remote,
-    Local,
-    /// Older SDKs set no flags.
-    Unknown,
-}
-
 impl SpanClassifier {
     pub(crate) fn new(wanted: &mut WantedKeys) -> Self {
-        let http_codes = HTTP_CODE_KEYS.map(|key| wanted.want(key));
-        let grpc_codes = GRPC_CODE_KEYS.map(|key| wanted.want(key));
-        let error = wanted.want(ERROR_KEY);
-        let mut response_keys = KeySet::default();
-        for key in http_codes.into_iter().chain(grpc_codes).chain([error]) {
-            response_keys.add(key.into());
-        }
         let operations = names("messaging.operation.type").into_iter();
         Self {
             operations: operations.map(|key| wanted.want(key)).collect(),
-            http_codes,
-            grpc_codes,
-            error,
-            response_keys,
             service_name: wanted.want("service.name"),
         }
     }
 
-    /// Classifies a span that has the wanted attributes `keys`.
+    /// Classifies a span without regard to its ancestors.
     #[inline]
     pub(super) fn classify(
         &self,
         span: &Span<'_>,
         values: Values<'_, '_>,
-        keys: KeySet,
+        status: SpanStatus,
     ) -> ClassifiedSpan {
-        let (mut response, is_grpc) = match keys.intersects(self.response_keys) {
-            true => self.response(values),
-            false => (Response::Other, false),
-        };
+        let mut response = status.response;
         let role = match span.kind {
-            SERVER => Role::Server,
-            CONSUMER => Role::Consumer,
-            UNSPECIFIED | INTERNAL => Role::Internal,
+            kind::SERVER => Role::Server,
+            kind::CONSUMER => Role::Consumer,
+            kind::UNSPECIFIED | kind::INTERNAL => Role::Internal,
             _ => Role::Caller,
         };
         let parent_id = u64::from_le_bytes(padded(span.parent_span_id));
-        let parent = match span.flags {
-            _ if parent_id == 0 => Parent::None,
-            flags if flags & IS_REMOTE != 0 => Parent::Remote,
-            flags if flags & HAS_IS_REMOTE != 0 => Parent::Local,
-            _ => Parent::Unknown,
-        };
+        let parent = (parent_id != 0).then(|| Parent::declared_by(span));
         // Below the span of its producer, a receive span stands for a listener that handles one message.
         if role == Role::Consumer
-            && matches!(parent, Parent::None | Parent::Local)
+            && matches!(parent, None | Some(Parent::Local))
             && self.is_receive(values)
         {
             response = response.max(Response::Wait);
@@ -120,7 +81,7 @@ impl SpanClassifier {
         let trace = u128::from_be_bytes(padded(span.trace_id));
         let trace = (trace as u64 ^ (trace >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let place = match (role, parent) {
-            (Role::Server | Role::Consumer, _) | (Role::Internal, Parent::None) => Place::Request,
+            (Role::Server | Role::Consumer, _) | (Role::Internal, None) => Place::Request,
             _ => Place::Other,
         };
         ClassifiedSpan {
@@ -129,8 +90,8 @@ impl SpanClassifier {
             class: SpanClass {
                 place,
                 response,
-                is_failed: response.is_failure(span.status_code),
-                is_grpc,
+                is_failed: status.is_failed_request(),
+                is_grpc: status.is_grpc,
             },
             role,
             parent,
@@ -141,37 +102,11 @@ impl SpanClassifier {
         let mut operations = self.operations.iter().map(|key| values.in_span(*key));
         operations.any(|it| matches!(it, Some(AnyValue::String(b"receive"))))
     }
-
-    /// Returns the class of a span's response, and whether it has a gRPC code other than `OK`.
-    #[inline]
-    fn response(&self, values: Values<'_, '_>) -> (Response, bool) {
-        let number = |key| match values.in_span(key)? {
-            AnyValue::Int(number) => Some(number),
-            AnyValue::Double(number) => Some(number as i64),
-            // Zipkin's tags are always text.
-            AnyValue::String(text) => str::from_utf8(text).ok()?.parse().ok(),
-            _ => None,
-        };
-        let http = self.http_codes.into_iter().filter_map(number);
-        let grpc = self
-            .grpc_codes
-            .map(|key| match (number(key), values.in_span(key)) {
-                (Some(code), _) => Response::of_grpc(code),
-                (None, Some(AnyValue::String(name))) => Response::of_grpc_name(name),
-                _ => Response::Other,
-            });
-        let tag = match values.in_span(self.error) {
-            Some(AnyValue::Bool(true) | AnyValue::String(b"true")) => Response::ServerError,
-            _ => Response::Other,
-        };
-        let codes = http.map(Response::of_http).chain(grpc);
-        (codes.fold(tag, Response::max), grpc != [Response::Other; 2])
-    }
 }
 
 impl ClassifiedSpan {
     fn may_have_local_parent(&self) -> bool {
-        matches!(self.parent, Parent::Local | Parent::Unknown)
+        matches!(self.parent, Some(Parent::Local | Parent::Unknown))
     }
 
     fn may_be_nested(&self) -> bool {
@@ -187,6 +122,9 @@ impl ProcessedPush<'_, '_> {
     }
 
     /// Corrects the places of spans by their ancestors in the push.
+    ///
+    /// Service graphs search for parents, too, but among other spans: those that pass their own filter, including
+    /// clients and links. So the result of that search does not apply here.
     pub fn find_nested_spans(&mut self) {
         // Most pushes of current SDKs have only roots, and spans that say that their parent is remote.
         if !self.classified.iter().any(ClassifiedSpan::may_be_nested) {
@@ -216,7 +154,7 @@ impl ProcessedPush<'_, '_> {
             let Some(index) = found.filter(|it| self.service_of(*it) == self.service_of(own))
             else {
                 // The parent of a consumer can be the client span of a poll.
-                let is_inner = first.role == Role::Server && span.parent == Parent::Local;
+                let is_inner = first.role == Role::Server && span.parent == Some(Parent::Local);
                 return is_inner.then_some((own, Place::Inner));
             };
             span = self.classified.get(index)?;
@@ -225,9 +163,9 @@ impl ProcessedPush<'_, '_> {
                 (Role::Consumer, _) if span.class.response == Response::Wait => return None,
                 (Role::Server | Role::Consumer, _) => return Some((own, Place::Other)),
                 // A root that only wraps requests, such as a loop, is none itself.
-                (_, Parent::None) => return Some((index, Place::Other)),
-                (_, Parent::Remote) => return None,
-                (_, Parent::Local | Parent::Unknown) => {}
+                (_, None) => return Some((index, Place::Other)),
+                (_, Some(Parent::Remote)) => return None,
+                (_, Some(Parent::Local | Parent::Unknown)) => {}
             }
         }
         None
@@ -236,7 +174,7 @@ impl ProcessedPush<'_, '_> {
     fn service_of(&self, span: usize) -> Option<&[u8]> {
         let (processors, (_, resource)) = (self.processors, self.span_sources.get(span)?);
         let values = Values {
-            resource: resource_values(&self.resource_values, processors.wanted.len(), *resource),
+            resource: resource.of(&self.resource_values),
             span: &[],
         };
         match values.in_resource(processors.span_metrics.as_ref()?.classifier.service_name)? {

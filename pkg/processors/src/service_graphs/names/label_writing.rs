@@ -58,7 +58,10 @@ impl ServiceGraphs {
             return;
         }
         if has_peer {
-            write_raw(self.peer(half, values), scratch);
+            let peer = keys
+                .intersects(self.peers.peer_keys)
+                .then(|| self.peer(half, values));
+            write_raw(peer.flatten(), scratch);
         }
         if half.is_messaging {
             let queue = self.peers.queue(values);
@@ -72,7 +75,9 @@ impl ServiceGraphs {
         if let Some(targets) = self.peers.targets(values) {
             targets.write_key(scratch);
         }
-        if let Some(database) = self.peers.database(values) {
+        if (resource.has_database || keys.intersects(self.peers.database_keys))
+            && let Some(database) = self.peers.database(values)
+        {
             let parts = self.peers.database_parts(values);
             half.is_database = database.is_named() || parts.is_some();
             half.is_nameless_database = !half.is_database;

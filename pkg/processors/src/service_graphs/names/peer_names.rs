@@ -47,6 +47,10 @@ pub(crate) struct Peers {
     skips_generated_names: bool,
     /// All keys above.
     keys: KeySet,
+    /// The keys of `callees`, which include those of `callers`.
+    pub(crate) peer_keys: KeySet,
+    /// The keys of `databases`.
+    pub(crate) database_keys: KeySet,
 }
 
 /// The attributes that name the queue or topic between a producer and a consumer.
@@ -115,6 +119,8 @@ impl Peers {
         let by_system = settings.name_databases_by_system;
         let database_number = by_system.then(|| all("db.redis.database_index").pop());
         let mut peers = Self {
+            peer_keys: callees.as_slice().into(),
+            database_keys: databases.as_slice().into(),
             callees,
             callers,
             databases,

@@ -5,9 +5,9 @@ use registry::{KeyHasher, LaneKey, MAX_METRICS, Update};
 
 use crate::service_graphs::names::node_names::Naming;
 use crate::service_graphs::read::half_edge::{HalfEdge, Role};
-use crate::service_graphs::read::span_roles::Response;
 use crate::service_graphs::store::side_labels::SharedLabels;
 use crate::service_graphs::{DATABASE, PEER, QUEUE, SERVICE, SPARE_QUEUE};
+use crate::span_status::HttpClass;
 
 const NANOS_PER_SECOND: f64 = 1e9;
 
@@ -152,8 +152,8 @@ impl<'h> Edge<'h> {
         match self.sides() {
             // The client got another response than this server span sent: its library has retried.
             [Some(client), Some(server)]
-                if server.response == Response::ServerError
-                    && client.response == Response::Success
+                if server.response == HttpClass::ServerError
+                    && client.response == HttpClass::Success
                     && observed.http_status =>
             {
                 client.is_failed

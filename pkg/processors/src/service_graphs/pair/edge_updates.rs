@@ -7,11 +7,11 @@ use super::edge::{Connection, Edge, EdgeLabels};
 use super::outcome_recorder::{MatchEvent, MatchedSpan};
 use crate::service_graphs::names::learned_targets::Lesson;
 use crate::service_graphs::read::half_edge::{HalfEdge, Role};
-use crate::service_graphs::read::span_roles::Response;
 use crate::service_graphs::rules::EdgeRules;
 use crate::service_graphs::store::label_cache::SpanIdSharing;
 use crate::service_graphs::store::side_labels::SharedLabels;
 use crate::span_ledger::{DiscardReason, Discarded};
+use crate::span_status::HttpClass;
 
 /// The results of adding or expiring half-edges: updates for the registry, and discarded spans for
 /// the ledger.
@@ -111,7 +111,7 @@ impl EdgeUpdates {
         if client.role != Role::Client || client.is_messaging || client.is_database {
             return;
         }
-        if !is_first || server.response == Response::Redirect {
+        if !is_first || server.response == HttpClass::Redirect {
             self.redirected.push(client.call());
         } else if client_labels.take_lesson(server_labels.service) {
             self.lessons.push(Lesson {

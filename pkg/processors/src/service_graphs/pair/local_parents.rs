@@ -4,8 +4,8 @@
 //! called side of an edge, so it need not wait for its parent.
 
 use crate::service_graphs::read::half_edge::{HalfEdge, Role, TraceHash};
-use crate::service_graphs::read::span_roles::Response;
 use crate::service_graphs::store::label_cache::HalfLabels;
+use crate::span_status::HttpClass;
 
 /// The most internal spans between two nested client spans.
 const LONGEST_PATH: usize = 8;
@@ -61,7 +61,7 @@ pub(crate) fn mark(
             (Role::Server, _) if child.is_poll => child.role = Role::Internal,
             // The root of a function that processes messages, and answers no HTTP request.
             (Role::Server, Role::Server) if child.is_messaging && child.is_already_counted => {
-                above.is_messaging |= above.is_root && above.response == Response::Unknown;
+                above.is_messaging |= above.is_root && above.response == HttpClass::Unknown;
             }
             _ => {}
         }

@@ -10,6 +10,7 @@ use crate::rule::{Rule, hex, shown};
 use crate::service_graphs::names::targets::RawTargets;
 use crate::service_graphs::{Outcome, ServiceGraphs};
 use crate::span_filter::FilterMemo;
+use crate::span_status::SpanStatus;
 
 impl ServiceGraphs {
     /// Returns the result of each rule for a span, in the order in which they apply.
@@ -22,7 +23,8 @@ impl ServiceGraphs {
         let mut scratch = Vec::new();
         let side = self.resource_side(values, &mut scratch);
         let outcome = self.process(
-            span,
+            // None of the rules below depends on whether the span has failed.
+            (span, SpanStatus::default()),
             (values, KeySet::ALL),
             side,
             &mut scratch,

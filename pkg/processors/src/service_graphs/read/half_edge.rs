@@ -3,7 +3,7 @@
 use registry::{KeyHasher, LaneKey};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::span_roles::Response;
+use crate::span_status::HttpClass;
 
 /// A keyed hash of a trace id, from which the hashes of its spans are derived.
 #[derive(Clone, Copy, Debug)]
@@ -76,7 +76,7 @@ pub(crate) struct HalfEdge {
     pub(crate) has_local_parent: bool,
     /// Whether the client span has another client span directly above or below it.
     pub(crate) is_nested: bool,
-    pub(crate) response: Response,
+    pub(crate) response: HttpClass,
     /// Whether the ledger has counted the span already, with another half-edge of it.
     pub(crate) is_already_counted: bool,
     pub(crate) is_failed: bool,

@@ -6,37 +6,9 @@ use overrides::ServiceGraphsConfig;
 
 use super::span_links;
 use crate::attributes::semantic_conventions::names;
-use crate::attributes::{KeyIndex, Values, WantedKeys};
-
-/// The values of `SpanKind` in OTLP.
-pub(crate) mod kind {
-    pub(crate) const UNSPECIFIED: i32 = 0;
-    pub(crate) const INTERNAL: i32 = 1;
-    pub(crate) const SERVER: i32 = 2;
-    pub(crate) const CLIENT: i32 = 3;
-    pub(crate) const PRODUCER: i32 = 4;
-    pub(crate) const CONSUMER: i32 = 5;
-}
-
-/// The values of `Status.code` in OTLP.
-const STATUS_UNSET: i32 = 0;
-const STATUS_ERROR: i32 = 2;
-
-/// The bits of `SpanFlags` in OTLP that describe the parent.
-const HAS_IS_REMOTE: u32 = 0x100;
-const IS_REMOTE: u32 = 0x200;
-
-/// The class of the HTTP response that a span has recorded.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Response {
-    /// The span has no status code, or the tenant's settings ignore it.
-    #[default]
-    Unknown,
-    Success,
-    Redirect,
-    ClientError,
-    ServerError,
-}
+use crate::attributes::{KeyIndex, Values, WantedKeys, is_true};
+use crate::span_fields::kind;
+use crate::span_status::{HttpClass, SpanStatus};
 
 /// The attributes that say what a span does. Those that the tenant's settings ignore are missing.
 #[derive(Clone, Debug)]
@@ -45,12 +17,10 @@ pub(crate) struct SpanRoles {
     operations: Vec<KeyIndex>,
     /// The trigger of a function: <https://opentelemetry.io/docs/specs/semconv/faas/faas-spans/>.
     trigger: Option<KeyIndex>,
-    status_codes: Vec<KeyIndex>,
-    /// OpenTracing's tag for a failure, which proxies set instead of a status.
-    error: Option<KeyIndex>,
     /// Zipkin's flag for a server span that has the id of its client span.
     shared: KeyIndex,
     counts_unpaired: bool,
+    uses_http_status: bool,
 }
 
 impl SpanRoles {
@@ -66,13 +36,9 @@ impl SpanRoles {
                 settings.use_span_links || counts_unpaired,
             ),
             trigger: want("faas.trigger", counts_unpaired).pop(),
-            status_codes: want(
-                "http.response.status_code",
-                settings.use_http_status || counts_unpaired,
-            ),
-            error: want("error", settings.use_http_status).pop(),
             shared: wanted.want(otlp::ZIPKIN_SHARED),
             counts_unpaired,
+            uses_http_status: settings.use_http_status,
         }
     }
 
@@ -146,57 +112,21 @@ impl SpanRoles {
         is_true(values.in_span(self.shared))
     }
 
-    /// Returns the class of a span's HTTP response.
+    /// Returns the class of a span's HTTP response, unless the tenant's settings ignore it.
     #[inline]
-    pub(crate) fn response(&self, values: Values<'_, '_>) -> Response {
-        let mut codes = self.status_codes.iter();
-        let code = match codes.find_map(|key| values.in_span(*key)) {
-            Some(AnyValue::Int(code)) => code,
-            // Zipkin's tags are always text.
-            Some(AnyValue::String(text)) => {
-                let code = str::from_utf8(text).ok().and_then(|it| it.parse().ok());
-                code.unwrap_or_default()
-            }
-            Some(AnyValue::Double(code)) => code as i64,
-            _ => 0,
-        };
-        match code {
-            // Not all 3xx codes lead to another server: 304 is a final response. See
-            // <https://www.rfc-editor.org/rfc/rfc9110#section-15.4>.
-            301..=303 | 307 | 308 => Response::Redirect,
-            100..400 => Response::Success,
-            400..500 => Response::ClientError,
-            500..600 => Response::ServerError,
-            _ => Response::Unknown,
+    pub(crate) fn response(&self, status: SpanStatus) -> HttpClass {
+        match self.uses_http_status || self.counts_unpaired {
+            true => status.http,
+            false => HttpClass::Unknown,
         }
     }
 
-    /// Returns whether a span failed. A status takes precedence over attributes.
+    /// Returns whether a span failed, by the rule that the tenant's settings select.
     #[inline]
-    pub(crate) fn is_failed(
-        &self,
-        span: &Span<'_>,
-        values: Values<'_, '_>,
-        response: Response,
-    ) -> bool {
-        match (span.status_code, self.error) {
-            (STATUS_UNSET, Some(error)) => {
-                response == Response::ServerError || is_true(values.in_span(error))
-            }
-            (code, _) => code == STATUS_ERROR,
+    pub(crate) fn is_failed(&self, status: SpanStatus) -> bool {
+        match self.uses_http_status {
+            true => status.is_failed_call(),
+            false => status.is_error(),
         }
     }
-}
-
-/// Returns whether a span's flags say that its parent is in the same process. Older SDKs do not say.
-pub(crate) fn declares_local_parent(span: &Span<'_>) -> bool {
-    span.flags & (HAS_IS_REMOTE | IS_REMOTE) == HAS_IS_REMOTE
-}
-
-#[inline]
-fn is_true(value: Option<AnyValue<'_>>) -> bool {
-    matches!(
-        value,
-        Some(AnyValue::Bool(true) | AnyValue::String(b"true"))
-    )
 }

@@ -122,6 +122,11 @@ impl EdgeStore {
             let traces = order.halves.iter().map(|(trace, _)| *trace);
             local_parents::mark(halves, &labels, traces, rules.count_unpaired);
         }
+        if first != 0 {
+            for half in &mut *halves {
+                half.source = half.source.wrapping_add(first);
+            }
+        }
         let halves = &*halves;
         edges.learn_shared_roots(halves, &labels);
         let used = self.shards().iter().zip(order.first);
@@ -133,7 +138,7 @@ impl EdgeStore {
             if let Some(slot) = shard.try_lock()
                 && let Some(shard) = &*slot
             {
-                shard.prefetch(list.map(|(_, half, hash)| (half, hash)));
+                shard.prefetch(list.map(|(_, half, hash)| (half, hash)), rules);
             }
         });
         prefetches.next();
@@ -156,10 +161,9 @@ impl EdgeStore {
             if room < halves.len() as i64 && !matcher.shard.has_just_searched(now_ms) {
                 matcher.expire(&mut self.knowledge.lock());
             }
-            for (position, &(mut half), hash) in order.list(start, halves) {
+            for (position, &half, hash) in order.list(start, halves) {
                 let labels = labels.get_mut(position).map(std::mem::take);
                 let id = half.trace_id;
-                half.source = half.source.wrapping_add(first);
                 matcher.offer(
                     half,
                     Trace { id, hash },
@@ -481,8 +485,9 @@ mod tests {
                 span: &[],
             };
             let (values, side) = ((values, KeySet::ALL), Default::default());
+            let span = (&span, Default::default());
             let memo = &mut crate::span_filter::FilterMemo::default();
-            match processor.process(&span, values, side, &mut Vec::new(), &mut false, memo) {
+            match processor.process(span, values, side, &mut Vec::new(), &mut false, memo) {
                 Outcome::Bridge(half) => half,
                 other => panic!("{other:?}"),
             }

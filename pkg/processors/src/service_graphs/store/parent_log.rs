@@ -5,8 +5,10 @@
 //! that expire without a counterpart: docs/internals/adr/0043-log-of-possible-parents.md.
 
 use std::collections::VecDeque;
+use std::slice;
 
 use hashbrown::HashSet;
+use prefetch_index::prefetch_index;
 
 use super::pending_span::PendingSpan;
 
@@ -34,6 +36,18 @@ impl ParentLog {
     /// Returns the memory in use, in bytes.
     pub(crate) fn size(&self) -> usize {
         self.0.capacity() * size_of::<PendingSpan>()
+    }
+
+    /// Starts to load the span that [`push`](Self::push) will remove after `earlier` others, if the log is full.
+    #[inline]
+    pub(crate) fn prefetch(&self, earlier: usize, most: usize) {
+        if self.0.len() >= most
+            && let Some(span) = self.0.get(earlier)
+        {
+            // Its labels are read, and the place is overwritten up to the start of the next span.
+            prefetch_index(slice::from_ref(&span.labels), 0);
+            prefetch_index(slice::from_ref(span), 1);
+        }
     }
 
     /// Appends a span. If the log has `most` spans, the oldest one is removed.

@@ -22,7 +22,7 @@ use super::side_labels::SharedLabels;
 use super::span_arena::SpanList;
 use crate::service_graphs::pair::edge::Connection;
 use crate::service_graphs::read::half_edge::{HalfEdge, Role, TraceHash};
-use crate::service_graphs::read::span_roles::Response;
+use crate::span_status::HttpClass;
 
 /// Ends a list.
 pub(crate) const NONE: u32 = u32::MAX;
@@ -31,7 +31,7 @@ pub(crate) const NONE: u32 = u32::MAX;
 const PLACE_BITS: u32 = 20;
 const PLACE_MASK: u64 = (1 << PLACE_BITS) - 1;
 
-/// The first bits of the [`Role`], the [`Response`] and the [`Connection`] in [`PendingSpan::facts`].
+/// The first bits of the [`Role`], the [`HttpClass`] and the [`Connection`] in [`PendingSpan::facts`].
 const ROLE_SHIFT: u32 = 9;
 const RESPONSE_SHIFT: u32 = 11;
 const CONNECTION_SHIFT: u32 = 14;
@@ -178,7 +178,7 @@ pub(crate) struct PendingSpan {
     pub(crate) previous: u32,
     /// [`paired_before`](Self::paired_before) of a server span, or [`called`](Self::called) of another.
     role_data: u32,
-    /// The [`Fact`]s, the [`Role`], the [`Response`] and [`connection`](Self::connection). With fields of their own,
+    /// The [`Fact`]s, the [`Role`], the [`HttpClass`] and [`connection`](Self::connection). With fields of their own,
     /// each span would take eight bytes more.
     facts: u16,
     marks: u8,
@@ -419,13 +419,13 @@ impl PendingSpan {
     }
 
     #[inline]
-    fn response(&self) -> Response {
+    fn response(&self) -> HttpClass {
         match self.facts >> RESPONSE_SHIFT & 0b111 {
-            0 => Response::Unknown,
-            1 => Response::Success,
-            2 => Response::Redirect,
-            3 => Response::ServerError,
-            _ => Response::ClientError,
+            0 => HttpClass::Unknown,
+            1 => HttpClass::Success,
+            2 => HttpClass::Redirect,
+            3 => HttpClass::ServerError,
+            _ => HttpClass::ClientError,
         }
     }
 
@@ -605,7 +605,7 @@ impl PendingSpan {
 
     fn saved_bits(&self) -> u32 {
         let response = match self.response() {
-            Response::ClientError => saved::CLIENT_ERROR,
+            HttpClass::ClientError => saved::CLIENT_ERROR,
             _ => u32::from(self.facts >> RESPONSE_SHIFT & 0b11) << saved::RESPONSE_SHIFT,
         };
         let role = u32::from(self.facts >> ROLE_SHIFT & 0b11) << saved::ROLE_SHIFT;
@@ -699,18 +699,18 @@ impl PendingSpan {
 }
 
 #[inline]
-fn pack(role: Role, response: Response) -> u16 {
+fn pack(role: Role, response: HttpClass) -> u16 {
     let role = match role {
         Role::Client => 0,
         Role::Server => 1,
         Role::Internal => 2,
     };
     let response = match response {
-        Response::Unknown => 0,
-        Response::Success => 1,
-        Response::Redirect => 2,
-        Response::ServerError => 3,
-        Response::ClientError => 4,
+        HttpClass::Unknown => 0,
+        HttpClass::Success => 1,
+        HttpClass::Redirect => 2,
+        HttpClass::ServerError => 3,
+        HttpClass::ClientError => 4,
     };
     role << ROLE_SHIFT | response << RESPONSE_SHIFT
 }
@@ -757,7 +757,7 @@ mod tests {
         }
         assert_eq!(
             decoded(server | 1 << 25).unwrap().half().response,
-            Response::ClientError
+            HttpClass::ClientError
         );
         assert!(
             decoded(server | 1 << 16 | 1).is_err(),

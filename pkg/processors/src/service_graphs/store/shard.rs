@@ -10,6 +10,7 @@ use super::pending_span::{Indexes, Mark, PendingSpan, Phase, Transition};
 use super::span_arena::{SpanArena, SpanList};
 use super::span_index::SpanIndex;
 use crate::service_graphs::read::half_edge::{HalfEdge, Role, TraceHash};
+use crate::service_graphs::rules::EdgeRules;
 
 /// The most internal spans between a server span and its client span.
 const LONGEST_BRIDGE: usize = 64;
@@ -133,9 +134,22 @@ impl Shard {
 
     /// Starts to load what [`limit_settled`](Self::limit_settled) and matching these half-edges will read.
     #[inline]
-    pub(crate) fn prefetch<'a>(&self, halves: impl Iterator<Item = (&'a HalfEdge, TraceHash)>) {
+    pub(crate) fn prefetch<'a>(
+        &self,
+        halves: impl Iterator<Item = (&'a HalfEdge, TraceHash)>,
+        rules: &EdgeRules,
+    ) {
         self.spans.prefetch_first(SpanList::Settled);
+        let mut logged = 0;
         for (half, trace) in halves {
+            if half.role != Role::Client {
+                self.parents.prefetch(logged, rules.max_settled);
+                logged += 1;
+            }
+            // Such a span goes to the log of parents without any search.
+            if half.role == Role::Internal && half.has_local_parent && !rules.bridge {
+                continue;
+            }
             let (own, parent) = (trace.with(half.span_id), trace.with(half.parent_span_id));
             // A client may have the id of an earlier client, and a server that of its client.
             self.callers.prefetch(own);
