@@ -6,6 +6,7 @@ mod listener;
 mod protocol;
 mod received;
 mod request_history;
+mod series_index;
 mod sink_response;
 mod version_2;
 

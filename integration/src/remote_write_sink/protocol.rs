@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use axum::http::{HeaderMap, Method};
 use proto::remote_write::{Exemplar, Histogram, Label, TimeSeries};
 
+use super::series_index::{SeriesId, SeriesIndex};
 use crate::native_histogram::NativeHistogram;
 
 /// The bits of a staleness marker, the only allowed NaN.
@@ -109,41 +110,48 @@ pub(super) fn check_tenant_label<'a>(
     others.collect()
 }
 
-/// Checks every series of a request.
+/// Checks every series of a tenant's request. Returns their ids and the violations.
 pub(super) fn check_series<'a>(
     all: impl Iterator<Item = &'a TimeSeries>,
+    tenant: &str,
+    index: &mut SeriesIndex,
     takes_nan: bool,
-) -> Vec<String> {
-    let mut violations = Vec::new();
+) -> (Vec<SeriesId>, Vec<String>) {
+    let (mut ids, mut violations) = (Vec::new(), Vec::new());
     let mut seen = BTreeMap::new();
     for series in all {
-        let id: Vec<_> = series.labels.iter().map(|l| (&l.name, &l.value)).collect();
-        for problem in problems(series, takes_nan) {
-            violations.push(format!("{id:?}: {problem}"));
-        }
+        let (id, mut problems) = index.intern(tenant, &series.labels, series_label_problems);
+        ids.push(id);
+        problems.extend(sample_problems(series, takes_nan));
         // One request may have several samples of a series, in order.
         let samples = series.samples.iter().map(|sample| sample.timestamp);
         let histograms = series.histograms.iter().map(|sample| sample.timestamp);
         let times = samples.chain(histograms);
         let first = times.clone().min();
-        if let Some(last) = seen.insert(id.clone(), times.max())
+        if let Some(last) = seen.insert(id, times.max())
             && first <= last
         {
-            violations.push(format!(
-                "{id:?}: twice in a request, not in the order of time"
-            ));
+            problems.push("twice in a request, not in the order of time".to_owned());
+        }
+        for problem in problems {
+            let labels: Vec<_> = series.labels.iter().map(|l| (&l.name, &l.value)).collect();
+            violations.push(format!("{labels:?}: {problem}"));
         }
     }
-    violations
+    (ids, violations)
 }
 
-fn problems(series: &TimeSeries, takes_nan: bool) -> Vec<String> {
-    let mut problems = Vec::new();
-    problems.extend(label_problems(&series.labels));
-    let name = series.labels.iter().find(|l| l.name == "__name__");
+fn series_label_problems(labels: &[Label]) -> Vec<String> {
+    let mut problems = label_problems(labels);
+    let name = labels.iter().find(|l| l.name == "__name__");
     if !name.is_some_and(|name| is_name(&name.value, ":")) {
         problems.push(format!("metric name is {:?}", name.map(|l| &l.value)));
     }
+    problems
+}
+
+fn sample_problems(series: &TimeSeries, takes_nan: bool) -> Vec<String> {
+    let mut problems = Vec::new();
     if series.samples.is_empty() && series.histograms.is_empty() {
         problems.push("no samples".to_owned());
     }

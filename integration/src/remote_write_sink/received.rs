@@ -7,6 +7,7 @@ use proto::remote_write::{TimeSeries, WriteRequest, v2};
 
 use super::protocol::{self, Version};
 use super::request_history::Rejections;
+use super::series_index::{SeriesId, SeriesIndex};
 use super::sink_response::SinkResponse;
 use super::version_2::{self, ReceivedMetadata};
 use crate::exposition::Labels;
@@ -19,7 +20,12 @@ pub struct Received {
     pub requests: Vec<ReceivedRequest>,
     /// Violations of the protocol.
     pub violations: Vec<String>,
-    tenants: BTreeMap<String, BTreeMap<SeriesKey, ReceivedSeries>>,
+    stored: Vec<ReceivedSeries>,
+    /// The positions in `stored`, sorted for tests.
+    tenants: BTreeMap<String, BTreeMap<SeriesKey, usize>>,
+    /// The same positions by id, so that a request compares no labels.
+    positions: BTreeMap<SeriesId, usize>,
+    index: SeriesIndex,
     rejections: Rejections,
     /// The number of requests, with or without a response.
     arrived: usize,
@@ -38,6 +44,8 @@ pub(super) struct Arrival {
     /// The size of the compressed body in bytes.
     pub(super) bytes: usize,
     pub(super) series: Vec<(TimeSeries, Option<ReceivedMetadata>)>,
+    /// The id of each series.
+    pub(super) ids: Vec<SeriesId>,
     headers: HeaderMap,
 }
 
@@ -140,6 +148,7 @@ impl Received {
             .get(tenant)
             .into_iter()
             .flat_map(|t| t.values())
+            .filter_map(|position| self.stored.get(*position))
     }
 
     /// Returns the series of a tenant's metric that have all of these labels.
@@ -189,10 +198,12 @@ impl Received {
             Vec::new()
         });
         let all = series.iter().map(|(series, _)| series);
-        violations.extend(protocol::check_series(all.clone(), self.takes_any_metric));
         let tenant = headers.get("x-scope-orgid").map_or(String::new(), |value| {
             String::from_utf8_lossy(value.as_bytes()).into_owned()
         });
+        let (ids, problems) =
+            protocol::check_series(all.clone(), &tenant, &mut self.index, self.takes_any_metric);
+        violations.extend(problems);
         if let Some(name) = &self.tenant_label {
             violations.extend(protocol::check_tenant_label(all, name, &tenant));
         }
@@ -202,6 +213,7 @@ impl Received {
             version,
             bytes: body.len(),
             series,
+            ids,
             headers,
         };
         violations.extend(self.rejections.check(&arrival));
@@ -218,8 +230,12 @@ impl Received {
         let mut violations = Vec::new();
         if status.is_success() && (response.speaks_v2 || arrival.version == Version::V1) {
             let of_tenant = self.tenants.entry(arrival.tenant).or_default();
-            for (series, metadata) in arrival.series {
-                violations.extend(keep(of_tenant, series, metadata, self.accepts_late_samples));
+            for ((series, metadata), id) in arrival.series.into_iter().zip(arrival.ids) {
+                let add = || position_of(&series, of_tenant, &mut self.stored);
+                let position = *self.positions.entry(id).or_insert_with(add);
+                if let Some(kept) = self.stored.get_mut(position) {
+                    violations.extend(keep(kept, series, metadata, self.accepts_late_samples));
+                }
             }
         }
         self.add_violations(arrival.number, violations);
@@ -240,22 +256,32 @@ impl Received {
     }
 }
 
-/// Appends points to those of a series. Returns the points that are out of order.
-fn keep(
-    series: &mut BTreeMap<SeriesKey, ReceivedSeries>,
-    new: TimeSeries,
-    metadata: Option<ReceivedMetadata>,
-    accepts_late: bool,
-) -> Vec<String> {
-    let mut labels = labels(new.labels);
+/// Returns the position of a series in `stored`, and adds the series without points if it is new.
+fn position_of(
+    series: &TimeSeries,
+    of_tenant: &mut BTreeMap<SeriesKey, usize>,
+    stored: &mut Vec<ReceivedSeries>,
+) -> usize {
+    let mut labels = labels(series.labels.clone());
     let name = labels.remove("__name__").unwrap_or_default();
-    let kept = series
-        .entry((name.clone(), labels.clone()))
-        .or_insert_with(|| ReceivedSeries {
+    let key = (name.clone(), labels.clone());
+    *of_tenant.entry(key).or_insert_with(|| {
+        stored.push(ReceivedSeries {
             name,
             labels,
             ..ReceivedSeries::default()
         });
+        stored.len() - 1
+    })
+}
+
+/// Appends points to those of a series. Returns the points that are out of order.
+fn keep(
+    kept: &mut ReceivedSeries,
+    new: TimeSeries,
+    metadata: Option<ReceivedMetadata>,
+    accepts_late: bool,
+) -> Vec<String> {
     kept.metadata = metadata;
     let mut violations = Vec::new();
     for sample in new.samples {
@@ -264,7 +290,7 @@ fn keep(
             |(time, value): &(i64, f64)| *time == point.0 && value.to_bits() == point.1.to_bits();
         match kept.points.last() {
             // The sender repeated the request, because it did not get the response.
-            Some(last) if last.0 >= point.0 && kept.points.iter().any(is_it) => {
+            Some(last) if last.0 >= point.0 && kept.points.iter().rev().any(is_it) => {
                 continue;
             }
             Some(last)
@@ -298,7 +324,7 @@ fn keep(
     }
     kept.exemplars
         .extend(new.exemplars.into_iter().map(|exemplar| ReceivedExemplar {
-            labels: self::labels(exemplar.labels),
+            labels: labels(exemplar.labels),
             value: exemplar.value,
             timestamp_ms: exemplar.timestamp,
         }));

@@ -1,19 +1,15 @@
 //! Checks that involve several requests: rejected samples must not be sent again, and two requests
 //! in flight must not contain the same series.
 
-use std::collections::{HashMap, HashSet};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use axum::http::StatusCode;
 use parking_lot::Mutex;
-use proto::remote_write::TimeSeries;
 
 use super::protocol::Version;
 use super::received::Arrival;
-
-/// A hash of the labels of a series.
-type SeriesHash = u64;
+use super::series_index::SeriesId;
 
 /// Requests that were rejected permanently. A sender must not repeat them completely.
 ///
@@ -29,13 +25,16 @@ struct Rejection {
     version: Version,
     status: StatusCode,
     /// The series and time of each sample.
-    samples: HashSet<(SeriesHash, i64)>,
+    samples: HashSet<(SeriesId, i64)>,
 }
 
 impl Rejections {
     /// Returns a violation for each rejected request that is completely contained in this one.
     pub(super) fn check(&self, arrival: &Arrival) -> Vec<String> {
-        let samples = samples(arrival);
+        if self.0.is_empty() {
+            return Vec::new();
+        }
+        let samples = samples(arrival).collect();
         let is_again = |rejection: &&Rejection| {
             let in_another = rejection.status == StatusCode::UNSUPPORTED_MEDIA_TYPE
                 && rejection.version != arrival.version;
@@ -53,36 +52,26 @@ impl Rejections {
 
     /// Records the status of a response.
     pub(super) fn note(&mut self, arrival: &Arrival, status: StatusCode) {
-        let samples = samples(arrival);
         let is_final = status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS;
-        if is_final && !samples.is_empty() {
+        if is_final && samples(arrival).next().is_some() {
             self.0.push(Rejection {
                 number: arrival.number,
                 tenant: arrival.tenant.clone(),
                 version: arrival.version,
                 status,
-                samples,
+                samples: samples(arrival).collect(),
             });
         }
     }
 }
 
-fn samples(arrival: &Arrival) -> HashSet<(SeriesHash, i64)> {
-    let all = arrival.series.iter().flat_map(|(series, _)| {
-        let hash = hash(series);
+fn samples(arrival: &Arrival) -> impl Iterator<Item = (SeriesId, i64)> {
+    let all = arrival.series.iter().zip(&arrival.ids);
+    all.flat_map(|((series, _), &id)| {
         let times = series.samples.iter().map(|sample| sample.timestamp);
         let more = series.histograms.iter().map(|sample| sample.timestamp);
-        times.chain(more).map(move |time| (hash, time))
-    });
-    all.collect()
-}
-
-fn hash(series: &TimeSeries) -> SeriesHash {
-    let mut hasher = DefaultHasher::new();
-    for label in &series.labels {
-        (&label.name, &label.value).hash(&mut hasher);
-    }
-    hasher.finish()
+        times.chain(more).map(move |time| (id, time))
+    })
 }
 
 /// Requests without a response so far. No two of a tenant may have a series in common, because their
@@ -98,7 +87,7 @@ struct Entry {
     number: usize,
     tenant: String,
     /// The time of the first sample of each series.
-    series: HashMap<SeriesHash, i64>,
+    series: BTreeMap<SeriesId, i64>,
     /// Later requests with the same series.
     beside: Vec<usize>,
 }
@@ -119,15 +108,14 @@ impl InFlight {
 
     /// Adds a request.
     pub(super) fn enter(&self, arrival: &Arrival) -> Ticket {
-        let mut series = HashMap::new();
-        for (hash, time) in samples(arrival) {
-            let first = series.entry(hash).or_insert(time);
+        let mut series = BTreeMap::new();
+        for (id, time) in samples(arrival) {
+            let first = series.entry(id).or_insert(time);
             *first = time.min(*first);
         }
         let mut entries = self.0.lock();
         for entry in entries.iter_mut() {
-            let overtakes =
-                |(hash, first)| entry.series.get(hash).is_some_and(|other| other != first);
+            let overtakes = |(id, first)| entry.series.get(id).is_some_and(|other| other != first);
             if entry.tenant == arrival.tenant && series.iter().any(overtakes) {
                 entry.beside.push(arrival.number);
             }
