@@ -130,6 +130,13 @@ fn member(number: usize) -> Member {
     }
 }
 
+/// Creates a directory for the files of nodes. It is in memory if possible, because nodes call `fsync` often.
+fn data_directory() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm")
+        .or_else(|_| tempfile::tempdir())
+        .unwrap()
+}
+
 fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var("SPANMILL_SIMULATION_SEEDS") else {
         return SEEDS;
@@ -297,7 +304,7 @@ fn home_of_a_mixed_cluster_that_only_hears_gossip_is_no_second_writer() {
         pin: "node-1",
         ..Options::default()
     };
-    let directory = tempfile::tempdir().unwrap();
+    let directory = data_directory();
     let mut cluster = Cluster::new(0, options, directory.path());
     cluster.nodes[4].release = Release::WithoutRoster;
     (0..5).for_each(|number| cluster.start(number));
@@ -331,7 +338,7 @@ fn generator_without_a_seat_gets_no_requests_about_the_tenants_of_others() {
         pin: "node-1",
         ..Options::default()
     };
-    let directory = tempfile::tempdir().unwrap();
+    let directory = data_directory();
     let mut cluster = Cluster::new(0, options, directory.path());
     (0..GENERATORS.end).for_each(|number| cluster.start(number));
     cluster.wait(1_500);
@@ -370,7 +377,7 @@ fn stop_does_not_wait_for_a_generator_that_has_crashed() {
         pin: "node-1",
         ..Options::default()
     };
-    let directory = tempfile::tempdir().unwrap();
+    let directory = data_directory();
     let mut cluster = Cluster::new(0, options, directory.path());
     (0..3).for_each(|number| cluster.start(number));
     cluster.wait(1_500);
@@ -409,25 +416,26 @@ fn same_seed_is_the_same_simulation() {
 
 #[test]
 fn planted_bugs_are_found() {
-    for (bug, symptom) in [
-        (Bug::SendsBeforeTheCopy, "falls"),
-        (Bug::IgnoresTheQuorum, "falls"),
-        (Bug::StartsWithoutTheState, "reset"),
-        (Bug::ForgetsTheLastSampleTime, "out of order"),
-        (Bug::RepeatsIncrementsInDoubt, "twice"),
-        (Bug::IgnoresMarks, "falls"),
-        (Bug::ForgetsTheAncestry, "lost"),
-        (Bug::IgnoresZones, "reset"),
-        (Bug::HidesItsLackOfAQuorum, "while the faults last"),
-        (Bug::ForgetsRecentPushes, "twice"),
-        (Bug::MovesBeforeDelivery, "out of order"),
-        (Bug::ConfirmsRejectedIncrements, "lost"),
-        (Bug::DoesNotWaitAfterARestart, "reset"),
-        (Bug::HelperAppliesTheLimit, "in the overflow series"),
-        (Bug::KeepsItsChoiceOfHome, "stays on the busy generator"),
-        (Bug::AnswersScrapesItself, "scraped"),
-        (Bug::AnswersScrapesBeforeTheCopy, "scraped"),
-        (Bug::OldGeneratorBecomesHome, "no samples"),
+    // Each search starts at a seed that is likely to show the bug. If the test gets slow, enter the printed seeds.
+    for (bug, symptom, first) in [
+        (Bug::SendsBeforeTheCopy, "falls", 3),
+        (Bug::IgnoresTheQuorum, "falls", 47),
+        (Bug::StartsWithoutTheState, "reset", 11),
+        (Bug::ForgetsTheLastSampleTime, "out of order", 160),
+        (Bug::RepeatsIncrementsInDoubt, "twice", 1),
+        (Bug::IgnoresMarks, "falls", 927),
+        (Bug::ForgetsTheAncestry, "lost", 5),
+        (Bug::IgnoresZones, "reset", 79),
+        (Bug::HidesItsLackOfAQuorum, "while the faults last", 36),
+        (Bug::ForgetsRecentPushes, "twice", 0),
+        (Bug::MovesBeforeDelivery, "out of order", 51),
+        (Bug::ConfirmsRejectedIncrements, "lost", 2),
+        (Bug::DoesNotWaitAfterARestart, "reset", 31),
+        (Bug::HelperAppliesTheLimit, "in the overflow series", 11),
+        (Bug::KeepsItsChoiceOfHome, "stays on the busy generator", 9),
+        (Bug::AnswersScrapesItself, "scraped", 20),
+        (Bug::AnswersScrapesBeforeTheCopy, "scraped", 20),
+        (Bug::OldGeneratorBecomesHome, "no samples", 39),
     ] {
         let has_symptom = |seed: &u64| {
             run(*seed, Some(bug))
@@ -436,7 +444,8 @@ fn planted_bugs_are_found() {
                 .any(|it| it.contains(symptom))
         };
         let shows_it = |seed: &u64| bug.scenario().is_none_or(|it| it == Scenario::of(*seed));
-        let found = BUG_SEEDS.filter(shows_it).find(has_symptom);
+        let seeds = (first..BUG_SEEDS.end).chain(BUG_SEEDS.start..first);
+        let found = seeds.filter(shows_it).find(has_symptom);
         println!("{bug:?} is found with seed {found:?}");
         assert!(found.is_some(), "{bug:?} is not found");
     }
@@ -449,7 +458,7 @@ fn deletion_without_a_quorum_is_refused_and_ends_the_series_later() {
             pin: "node-1",
             ..Options::default()
         };
-        let directory = tempfile::tempdir().unwrap();
+        let directory = data_directory();
         let mut cluster = Cluster::new(0, options, directory.path());
         (0..4).for_each(|number| cluster.start(number));
         cluster.wait(1_500);

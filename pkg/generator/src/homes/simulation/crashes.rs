@@ -55,9 +55,7 @@ impl Node {
 
 impl Outage {
     fn begin(seed: u64) -> Self {
-        let directory = tempfile::tempdir_in("/dev/shm")
-            .or_else(|_| tempfile::tempdir())
-            .unwrap();
+        let directory = super::data_directory();
         let options = Options {
             has_usage: true,
             ..Options::default()

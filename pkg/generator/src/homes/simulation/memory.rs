@@ -71,7 +71,7 @@ impl Model {
 
 impl Run {
     fn new(seed: u64, generators: usize, ignores_limit: bool) -> Self {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = super::data_directory();
         let mut run = Self {
             cluster: Cluster::new(seed, Options::default(), directory.path()),
             ignores_limit,

@@ -83,7 +83,7 @@ impl Cluster {
     fn new(generators: usize, tenants: usize) -> Self {
         let tenant = |number| TenantId::parse(&format!("tenant-{number}")).unwrap();
         let mut cluster = Self {
-            directory: tempfile::tempdir().unwrap(),
+            directory: super::data_directory(),
             begin: Instant::now(),
             ticks: 0,
             changed: 0,

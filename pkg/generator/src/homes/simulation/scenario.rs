@@ -150,9 +150,7 @@ pub(super) fn simulate(
     bug: Option<Bug>,
     has_topic: bool,
 ) -> Outcome {
-    let directory = tempfile::tempdir_in("/dev/shm")
-        .or_else(|_| tempfile::tempdir())
-        .unwrap();
+    let directory = super::data_directory();
     let variant = seed / 10;
     let options = Options {
         bug,
