@@ -33,6 +33,8 @@ OPENSHIFT_CA = "openshift-service-ca.crt"
 # Ports that all nodes of a cluster must reach on each other.
 NODE_PORTS = ("grpc", "gossip")
 VARIABLE = re.compile(r"\$\{(\w+)(:[^}]*)?\}")
+# libyaml is much faster, but PyYAML can be built without it.
+SAFE_LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 problems = []
 
@@ -42,7 +44,7 @@ def problem(where, text):
 
 
 def load(path):
-    return yaml.safe_load(path.read_text())
+    return yaml.load(path.read_text(), SAFE_LOADER)
 
 
 @functools.cache
@@ -165,7 +167,7 @@ class Release(Kustomization):
     """The resources of a Helm release."""
 
     def __init__(self, file: pathlib.Path) -> None:
-        resources = [resource for resource in yaml.safe_load_all(file.read_text()) if resource]
+        resources = [resource for resource in yaml.load_all(file.read_text(), SAFE_LOADER) if resource]
         self.resources = {name_of(resource): resource for resource in resources}
         self.files = self.data_of("ConfigMap") | {OPENSHIFT_CA: {}}
 

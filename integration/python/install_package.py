@@ -44,7 +44,8 @@ def build(kind: str, programs: Path, system: System, release: int) -> str:
     scripts = REPOSITORY / "operations/packages"
     env = {
         "RELEASE": str(release),
-        "COMPRESSION": "1",
+        # The test with lintian builds a compressed package.
+        "COMPRESSION": "0",
         "RPMBUILD": str(scripts / "rpmbuild.sh"),
         "RPM_UNPACKED": str(TOOLS / "rpm"),
     }

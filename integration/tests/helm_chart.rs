@@ -634,6 +634,8 @@ fn helm() -> anyhow::Result<Command> {
     let mut command = Command::new(needs::program("helm")?);
     command
         .current_dir(directory())
+        // Garbage collection takes a third of such a short run.
+        .env("GOGC", "800")
         .env("KUBECONFIG", "/dev/null");
     Ok(command)
 }
