@@ -30,6 +30,7 @@ use crate::ring::Shared;
 use crate::time;
 
 pub(crate) mod advertised_state;
+mod compression;
 mod datagram_socket;
 mod encrypted_transport;
 pub(crate) mod failure_detector;

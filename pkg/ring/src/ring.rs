@@ -482,6 +482,11 @@ impl Shared {
         nodes
     }
 
+    /// Returns whether a live member has this gossip address.
+    pub(crate) fn has_live_member_at(&self, address: SocketAddr) -> bool {
+        (self.members.load().iter()).any(|it| it.gossip_address == address && it.member.is_alive)
+    }
+
     /// Whether any other node is alive.
     pub(crate) fn has_others(&self) -> bool {
         let members = self.members.load();

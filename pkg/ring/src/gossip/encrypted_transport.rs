@@ -16,6 +16,7 @@ use model::Clock;
 use strum::IntoEnumIterator as _;
 use telemetry::LogThrottle;
 
+use super::compression::{Compression, decompress};
 use super::datagram_socket::DatagramSocket;
 use super::frame::{FrameDecoder, FrameEncoder, FrameError, GossipKeys, Split, session_and_time};
 use super::load_shedding::LoadShedding;
@@ -53,6 +54,7 @@ struct EncryptedSocket {
     /// datagrams cannot evict sessions from `decoder`.
     stale_decoder: FrameDecoder,
     splits: PeerSplits,
+    compression: Compression,
     outgoing: LoadShedding,
     incoming: LoadShedding,
     session: u64,
@@ -75,6 +77,7 @@ impl Transport for EncryptedTransport {
             shared: self.shared.clone(),
             session: self.session,
             splits: PeerSplits::default(),
+            compression: Compression::default(),
             outgoing: LoadShedding::new(self.round),
             incoming: LoadShedding::new(self.round),
             rejection_due: None,
@@ -89,6 +92,10 @@ impl Socket for EncryptedSocket {
     /// Sends a message. Errors of the network are only logged: gossip repeats its messages, and
     /// chitchat would stop after an error.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        // An `Ack` has no heartbeats, and no node waits for it. Most have no changes either.
+        if matches!(&message, ChitchatMessage::Ack { delta } if *delta == Default::default()) {
+            return Ok(());
+        }
         if self.may_skip(&message) && self.outgoing.skips(rand::random(), time::now()) {
             return Ok(());
         }
@@ -149,8 +156,15 @@ impl EncryptedSocket {
             cluster: self.shared.peers.lock().cluster_id(),
             time_ms: self.shared.clock.unix_millis(),
             split: Split::ManyParts,
+            accepts_compression: true,
         };
         trailer.append_to(&mut message);
+        // The next process at the address of a node that has stopped may have an earlier version.
+        if self.shared.has_live_member_at(to)
+            && let Some(compressed) = self.compression.compress(to, &message, is_syn)
+        {
+            message = compressed;
+        }
         for split in self.splits.choose(to, message.len(), is_syn) {
             for datagram in self.encoder.encode(&message, *split, header_ms)? {
                 match self.socket.send_to(&datagram, to).await {
@@ -187,6 +201,8 @@ impl EncryptedSocket {
         let (message, trailer) = parse(&bytes)?;
         let split = trailer.map_or(Split::FewParts, |trailer| trailer.split);
         self.splits.record(from, split);
+        let accepts_compression = trailer.is_some_and(|trailer| trailer.accepts_compression);
+        self.compression.record(from, accepts_compression);
         let cluster = trailer.map(|trailer| trailer.cluster);
         let time_ms = trailer.map_or(sent_ms as i64, |trailer| trailer.time_ms);
         let admission = self
@@ -230,7 +246,8 @@ impl EncryptedSocket {
     }
 }
 
-fn parse(mut bytes: &[u8]) -> Result<(ChitchatMessage, Option<Trailer>), FrameError> {
+fn parse(body: &[u8]) -> Result<(ChitchatMessage, Option<Trailer>), FrameError> {
+    let mut bytes = &*decompress(body)?;
     let message = ChitchatMessage::deserialize(&mut bytes).map_err(|_| FrameError::Malformed)?;
     Ok((message, Trailer::read(bytes)))
 }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use super::frame::Split;
 
 /// The maximum number of remembered peers.
-const MAX_PEERS: usize = 4_096;
+pub(super) const MAX_PEERS: usize = 4_096;
 
 /// The split that each peer accepts.
 #[derive(Debug, Default)]

@@ -13,6 +13,8 @@ use crate::cluster_id::{ClaimedId, ClusterId};
 const VERSION: u8 = 1;
 /// The flag of a sender that accepts [`Split::ManyParts`].
 const MANY_PARTS: u8 = 1;
+/// The flag of a sender that accepts [compressed](super::compression) messages.
+const COMPRESSION: u8 = 2;
 
 /// The fields after a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +24,7 @@ pub(super) struct Trailer {
     pub(super) time_ms: i64,
     /// How to split messages to the sender.
     pub(super) split: Split,
+    pub(super) accepts_compression: bool,
 }
 
 impl Trailer {
@@ -29,12 +32,14 @@ impl Trailer {
         message.extend([VERSION, u8::from(self.cluster.is_final)]);
         message.extend(self.cluster.id.0.to_be_bytes());
         message.extend(self.time_ms.to_be_bytes());
-        let flags = (self.split == Split::ManyParts).then_some(MANY_PARTS);
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        let flags = flag(self.split == Split::ManyParts, MANY_PARTS)
+            | flag(self.accepts_compression, COMPRESSION);
         if let Some(installation) = self.cluster.installation {
-            message.push(flags.unwrap_or(0));
+            message.push(flags);
             message.extend(installation.0.to_be_bytes());
-        } else {
-            message.extend(flags);
+        } else if flags != 0 {
+            message.push(flags);
         }
     }
 
@@ -57,6 +62,7 @@ impl Trailer {
                 [flags, ..] if flags & MANY_PARTS != 0 => Split::ManyParts,
                 _ => Split::FewParts,
             },
+            accepts_compression: rest.first().is_some_and(|flags| flags & COMPRESSION != 0),
         })
     }
 }
@@ -76,6 +82,7 @@ mod tests {
             },
             time_ms: 1_700_000_000_000,
             split: Split::FewParts,
+            accepts_compression: false,
         };
         let mut written = Vec::new();
         trailer.append_to(&mut written);
@@ -86,11 +93,12 @@ mod tests {
         assert_eq!(Trailer::read(&[]), None);
         let with_flags = Trailer {
             split: Split::ManyParts,
+            accepts_compression: true,
             ..trailer
         };
         let mut longer = Vec::new();
         with_flags.append_to(&mut longer);
-        assert_eq!(longer, [written, vec![1]].concat());
+        assert_eq!(longer, [written, vec![3]].concat());
         assert_eq!(Trailer::read(&longer), Some(with_flags));
         let mut with_installation = with_flags;
         with_installation.cluster.installation = Some(ClusterId(7));

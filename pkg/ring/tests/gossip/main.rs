@@ -30,6 +30,7 @@ use tokio::runtime::{EnterGuard, Runtime};
 use self::virtual_time::{clock, new_runtime, step, wait};
 
 mod foreign_datagrams;
+mod traffic;
 mod virtual_time;
 
 /// The name of a seed node that a test resolves itself.
