@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt as _;
 use h2::client::ResponseFuture;
 use h2::{Reason, RecvStream, SendStream};
 use http::header::InvalidHeaderValue;
@@ -172,7 +173,7 @@ impl Connection {
             CallError::NotSent("the id of this node does not fit a header".to_owned())
         })?;
         let _waiting = connection.begin_call();
-        let (response, mut body) = self
+        let (mut response, mut body) = self
             .open_stream(connection, call.uri.clone(), headers)
             .await?;
         if !call.send_state.mark_in_flight() {
@@ -180,7 +181,7 @@ impl Connection {
         }
         // All at once, so that it goes out together with the headers. Flow control holds back what
         // the node does not accept yet, and for pushes the budget for bytes in flight limits that.
-        body.stream.send_data(message, true).map_err(not_sent)?;
+        send_whole(&mut body.stream, message, &mut response)?;
         let response = response.await?;
         connection.record_response();
         (call.on_response)(response.headers());
@@ -233,6 +234,24 @@ impl Drop for RequestBody {
         if !self.has_response {
             self.stream.send_reset(Reason::CANCEL);
         }
+    }
+}
+
+/// Sends the whole body of a request.
+pub(crate) fn send_whole(
+    stream: &mut SendStream<GrpcMessage>,
+    body: GrpcMessage,
+    response: &mut ResponseFuture,
+) -> Result<(), CallError> {
+    let Err(error) = stream.send_data(body, true) else {
+        return Ok(());
+    };
+    // A node rejects an unknown encoding by the headers alone, and may have reset the stream since. Without that
+    // status, the next try would be compressed again.
+    let response = response.now_or_never().and_then(Result::ok);
+    match response.and_then(|it| Status::from_header_map(it.headers())) {
+        Some(status) if status.code() == Code::Unimplemented => Err(status.into()),
+        _ => Err(not_sent(error)),
     }
 }
 

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use h2::SendStream;
+use h2::client::ResponseFuture;
 use http::HeaderMap;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
-use crate::call::{check_trailers, not_sent, response_body};
+use crate::call::{check_trailers, response_body, send_whole};
 use crate::chunks::{CHUNK_BYTES, ChunkReader, Chunks};
 use crate::connection::OpenConnection;
 use crate::grpc_message::GrpcMessage;
@@ -74,8 +75,8 @@ impl Connection {
         let mut headers = HeaderMap::new();
         chunks.announce(&mut headers);
         let opening = self.open_stream(connection, self.uri(path), headers);
-        let (response, mut request) = progress.wait(opening).await??;
-        send(&mut request.stream, chunks, progress).await?;
+        let (mut response, mut request) = progress.wait(opening).await??;
+        send(&mut request.stream, chunks, &mut response, progress).await?;
         let response = progress.wait(response).await??;
         let mut reader = ChunkReader::new(response.headers());
         let mut body = response_body(response)?;
@@ -103,12 +104,13 @@ impl Progress {
 async fn send(
     stream: &mut SendStream<GrpcMessage>,
     mut chunks: Chunks,
+    response: &mut ResponseFuture,
     progress: &mut Progress,
 ) -> Result<(), CallError> {
     if chunks.payload_bytes() <= CHUNK_BYTES {
         // One frame, which goes out together with the headers.
         let body = GrpcMessage::part_of_body(chunks);
-        return stream.send_data(body, true).map_err(not_sent);
+        return send_whole(stream, body, response);
     }
     while let Some(chunk) = chunks.next() {
         // There is room for a further byte only when flow control has admitted all earlier chunks.
@@ -128,4 +130,48 @@ async fn send(
         yield_now().await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::net::TcpListener;
+    use tonic::Status;
+
+    use super::*;
+    use crate::network::Tcp;
+    use crate::{NodeClient, Purpose};
+
+    #[tokio::test]
+    async fn rejection_of_the_encoding_is_noticed_if_the_stream_is_reset_before_the_body() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = NodeClient::with_network(Arc::new(Tcp));
+        let node = client.connection(listener.local_addr().unwrap(), "", Purpose::Homes);
+        let reject_calls = async {
+            let (socket, _) = listener.accept().await.unwrap();
+            let mut calls = h2::server::handshake(socket).await.unwrap();
+            while let Some(Ok((_, mut call))) = calls.accept().await {
+                let rejection = Status::unimplemented("unknown encoding").into_http();
+                call.send_response(rejection, true).unwrap();
+            }
+        };
+        let send_late = async {
+            let (last, patience) = (Instant::now(), Duration::from_secs(60));
+            let mut progress = Progress { last, patience };
+            let connection = node.get().await.unwrap();
+            let opening = node.open_stream(&connection, node.uri("/test/Old"), HeaderMap::new());
+            let (mut response, mut request) = opening.await.unwrap();
+            let reset = poll_fn(|context| request.stream.poll_reset(context));
+            progress.wait(reset).await.unwrap().unwrap();
+            let chunks = Chunks::compressed(&[Bytes::from("state")]);
+            let sent = send(&mut request.stream, chunks, &mut response, &mut progress).await;
+            assert!(connection.rejects_compression(&sent.unwrap_err().into()));
+        };
+        tokio::select! {
+            biased;
+            () = send_late => {}
+            () = reject_calls => panic!("the connection has ended"),
+        }
+    }
 }
