@@ -211,11 +211,11 @@ impl Compressed {
             }
             Encoding::Lz4 if data.is_empty() => Bytes::new(),
             Encoding::Lz4 => self.lz4(limit)?,
-            // Neither decoder writes to a `LimitedOutput`, and Snappy would allocate any declared size.
-            Encoding::Zstd | Encoding::Snappy if self.declared_size() > Some(limit) => {
+            Encoding::Zstd => self.zstd(limit)?.into(),
+            // The decoder would allocate any declared size.
+            Encoding::Snappy if self.declared_size() > Some(limit) => {
                 return Err(DecompressionError::TooLarge { limit });
             }
-            Encoding::Zstd => self.zstd(limit)?.into(),
             Encoding::Snappy => {
                 let block = snap::raw::Decoder::new().decompress_vec(data);
                 block.map_err(io::Error::from)?.into()
@@ -223,7 +223,8 @@ impl Compressed {
         })
     }
 
-    /// Returns the size that the data declares for its result, which may be wrong.
+    /// Returns the size that the data declares for its result, which may be wrong. For Zstandard it is that of the first
+    /// frame, because finding the others needs the CPU permit.
     fn declared_size(&self) -> Option<usize> {
         let data = &*self.data;
         match self.encoding {
@@ -392,10 +393,9 @@ fn free_list(limit: usize) -> FreeList {
 /// Returns the sum of the sizes that Zstandard frames declare, up to the first frame without one.
 fn declared_size_of_frames(mut frames: &[u8]) -> usize {
     let mut total = 0_u64;
-    while let Ok(Some(size)) = zstd_safe::get_frame_content_size(frames)
-        && let Ok(length) = zstd_safe::find_frame_compressed_size(frames)
-    {
+    while let Ok(Some(size)) = zstd_safe::get_frame_content_size(frames) {
         total = total.saturating_add(size);
+        let length = zstd_safe::find_frame_compressed_size(frames).unwrap_or(frames.len());
         frames = frames.get(length..).unwrap_or_default();
     }
     usize::try_from(total).unwrap_or(usize::MAX)
