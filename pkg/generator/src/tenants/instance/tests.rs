@@ -1,4 +1,5 @@
 mod activity;
+mod fingerprint;
 
 use std::sync::mpsc;
 use std::time::Instant;
