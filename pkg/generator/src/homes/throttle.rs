@@ -32,6 +32,9 @@ const PUSH_BYTES_PER_TOKEN: f64 = 65_536.0;
 /// The time for which unused tokens are kept.
 const BURST: Duration = Duration::from_secs(1);
 
+/// The spill files for each tenant that is served. A file is written, rewritten and removed, which costs about two rounds.
+const SPILL_SHARE: f64 = 1.0 / 16.0;
+
 /// The factor for the intervals of periodic work, and for timeouts.
 const STRETCH: u32 = 5;
 
@@ -68,6 +71,7 @@ struct Limit {
     pushed_bytes: f64,
     collection_tokens: f64,
     request_tokens: f64,
+    spill_tokens: f64,
     /// The times since work was last postponed, and since the delay was last above its target.
     since_postponed: Duration,
     since_delayed: Duration,
@@ -151,6 +155,16 @@ impl Throttle {
         })
     }
 
+    /// Returns how many of these spill files may be written now. The others do not raise the rate, because they need no
+    /// file once their rounds have run.
+    pub(super) fn admit_spills(&self, files: usize) -> usize {
+        self.0.lock().limit.as_mut().map_or(files, |limit| {
+            let admitted = files.min(limit.spill_tokens as usize);
+            limit.spill_tokens -= admitted as f64;
+            admitted
+        })
+    }
+
     pub(crate) fn charge(&self, work: Work) {
         if let Some(limit) = &mut self.0.lock().limit {
             *limit.tokens(work) -= 1.0;
@@ -206,6 +220,7 @@ impl Limit {
             refilled(self.collection_tokens, self.request_tokens),
             refilled(self.request_tokens, self.collection_tokens),
         );
+        self.spill_tokens = (self.spill_tokens + added * SPILL_SHARE).min(1.0 + full * SPILL_SHARE);
         self.since_postponed += elapsed;
         self.since_delayed += elapsed;
     }
@@ -274,6 +289,20 @@ mod tests {
             }
         }
         assert!((900..1_300).contains(&served), "{served}");
+    }
+
+    #[test]
+    fn spill_files_are_rare_and_single_at_the_lowest_rate() {
+        let (throttle, begin) = (Throttle::default(), Instant::now());
+        let files = Vec::from_iter((0..83).map(|second| {
+            throttle.note_tick(begin + Duration::from_secs(second));
+            throttle.admit_spills(512)
+        }));
+        assert_eq!(files[..2], [512; 2]);
+        assert_eq!(
+            Vec::from_iter(files[2..].iter().filter(|it| **it > 0)),
+            [&1; 10]
+        );
     }
 
     #[test]

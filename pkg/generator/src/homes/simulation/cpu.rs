@@ -20,6 +20,8 @@ use crate::homes::{Call, TICK};
 pub(super) const CALL_US: u64 = 100;
 const REQUEST_US: u64 = 300;
 const TENANT_US: u64 = 2;
+/// CPU time in microseconds for a spill file, from its creation to its removal.
+const FILE_US: u64 = 4_000;
 
 const TENANTS_PER_GENERATOR: usize = 50;
 const SHORTAGE_MS: u64 = 60_000;
@@ -31,6 +33,8 @@ pub(super) struct Cpu {
     /// `None` for no limit.
     cores: Option<f64>,
     used_us: u64,
+    /// The number of spill files that it created while it was throttled.
+    throttled_files: u64,
     /// The time at which the queue is empty.
     idle_at_us: u64,
     /// The time at which the heartbeat timer has its turn, while it is in the queue.
@@ -90,7 +94,13 @@ impl Cluster {
             cpu.schedule_ms = now_ms + pause.as_millis() as u64;
         }
         if now_ms >= cpu.tick_ms {
+            let files = homes.spill_directories();
             homes.tick(&mut Default::default(), process.placement.clone(), now);
+            let new_files = homes.spill_directories().difference(&files).count() as u64;
+            if homes.throttle().is_on() {
+                cpu.throttled_files += new_files;
+            }
+            cpu.enqueue(FILE_US * new_files, now_ms);
             cpu.enqueue(TENANT_US * homes.entries().len() as u64, now_ms);
             cpu.tick_ms = now_ms + homes.throttle().stretch(TICK).as_millis() as u64;
         }
@@ -186,6 +196,11 @@ fn starve(seed: u64, bug: Option<Bug>) -> Vec<String> {
     if gap_ms > TENANTS_PER_GENERATOR as u64 * 1_000 {
         violations.push(format!("a tenant has no samples for {gap_ms} ms"));
     }
+    let files: u64 = cluster.cpus.values().map(|cpu| cpu.throttled_files).sum();
+    let quota_us = need / times as f64 * (count * SHORTAGE_MS * 1_000) as f64;
+    if (files * FILE_US) as f64 > quota_us / 8.0 {
+        violations.push(format!("{files} spill files take much of the CPU"));
+    }
     assert!(
         gap_ms > COLLECTION_INTERVAL_MS + 1_000,
         "seed {seed} has enough CPU"
@@ -207,7 +222,7 @@ fn starve(seed: u64, bug: Option<Bug>) -> Vec<String> {
         violations.push("the cluster does not recover".to_owned());
     }
     println!(
-        "seed {seed}: {count} generators, 1/{times} of the CPU, gap {gap_ms} ms, {moved} moves, end at {} ms",
+        "seed {seed}: {count} generators, 1/{times} of the CPU, gap {gap_ms} ms, {moved} moves, {files} files, end at {} ms",
         cluster.now_ms
     );
     cluster.wait(3 * COLLECTION_INTERVAL_MS);

@@ -36,8 +36,8 @@ const FULL_BATCH_BYTES: usize = 4 << 20;
 /// The most overdue tenants in a pass without a quorum. No rounds need the CPU then.
 const MAX_PASS_FILES: usize = 512;
 
-/// The pause after a batch, as a multiple of its duration. With a quorum, counts may be overdue because CPU is short,
-/// and spilling must not take more than a twentieth from the rounds.
+/// The pause after a batch, as a multiple of its duration. With a quorum, counts may be overdue because the disk is
+/// slow, and spilling must not take more than a twentieth of it from the rounds.
 const PAUSE_FACTOR: u32 = 19;
 
 static UNSAVED_LOG: LazyLock<LogThrottle> = LazyLock::new(|| LogThrottle::new(LOG_INTERVAL));
@@ -123,7 +123,7 @@ impl Homes {
     pub(crate) fn run_spills(&self, shutdown: &Shutdown) {
         self.state.spills.has_thread.store(true, Ordering::Relaxed);
         let mut paused_until = Instant::now();
-        while !shutdown.wait_blocking(PASS_INTERVAL) {
+        while !shutdown.wait_blocking(self.throttle().stretch(PASS_INTERVAL)) {
             self.spill(Instant::now(), 0);
             let start = Instant::now();
             if !self.has_quorum() {
@@ -176,11 +176,13 @@ impl Homes {
             return;
         }
         if now >= schedule.scan_at {
-            schedule.scan_at = now + SCAN_INTERVAL;
+            schedule.scan_at = now + self.throttle().stretch(SCAN_INTERVAL);
             schedule.due = self.scan(now);
         }
         let mut tenants = std::mem::take(&mut *writer.urgent.lock());
-        tenants.extend(std::iter::from_fn(|| schedule.due.pop_front()).take(limit));
+        // Without CPU, all tenants become overdue together. A full batch would then delay heartbeats and cost the quorum.
+        let files = self.throttle().admit_spills(limit.min(schedule.due.len()));
+        tenants.extend(schedule.due.drain(..files));
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for change in tenants
             .into_iter()
