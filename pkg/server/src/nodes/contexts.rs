@@ -31,7 +31,7 @@ const MAX_CONTEXT_BYTES: usize = 64 << 10;
 const STEP_BYTES: usize = 1 << 10;
 
 /// The bytes of all contexts in a store.
-const BUDGET_BYTES: usize = 8 << 20;
+const BUDGET_BYTES: usize = 4 << 20;
 
 /// The time for which a sender uses a context. Stores drop one after two or three times that.
 const LIFETIME: Duration = Duration::from_secs(90);
@@ -70,7 +70,7 @@ struct ContextId {
 #[derive(Debug, Default)]
 struct Store {
     entries: HashMap<ContextKey, Entry>,
-    /// The sum of the costs of the entries.
+    /// The bytes of all entries.
     bytes: usize,
     in_use: HashSet<ContextKey>,
     last_sequence: u64,
@@ -194,7 +194,7 @@ impl Contexts {
             bytes: [earlier, message].concat().into(),
             since: now,
         };
-        store.bytes += entry.cost();
+        store.bytes += entry.bytes.len();
         store.entries.insert(context.key.clone(), entry);
         Some(limit)
     }
@@ -258,7 +258,7 @@ impl ContextId {
 impl Store {
     fn remove(&mut self, key: &ContextKey) -> Option<Entry> {
         let entry = self.entries.remove(key)?;
-        self.bytes -= entry.cost();
+        self.bytes -= entry.bytes.len();
         Some(entry)
     }
 
@@ -268,13 +268,7 @@ impl Store {
         }
         self.next_sweep = Some(now + LIFETIME);
         self.entries.retain(|_, it| now < it.since + 2 * LIFETIME);
-        self.bytes = self.entries.values().map(Entry::cost).sum();
-    }
-}
-
-impl Entry {
-    fn cost(&self) -> usize {
-        self.bytes.len()
+        self.bytes = self.entries.values().map(|it| it.bytes.len()).sum();
     }
 }
 
