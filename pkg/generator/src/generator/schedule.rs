@@ -149,8 +149,8 @@ pub(crate) struct Schedule {
     checked_ms: i64,
     /// The time of the last round.
     last_round_ms: i64,
-    /// The number of tenants whose collections can share calls to other generators.
-    sharing_tenants: u64,
+    /// Whether collections make calls to other generators, which they can share.
+    is_in_cluster: bool,
 }
 
 impl Schedule {
@@ -184,7 +184,7 @@ impl Schedule {
         let (homes, unlimited) = (generator.homes(), Throttle::default());
         let throttle = homes.as_ref().map_or(&unlimited, |it| it.throttle());
         throttle.set_tenants(self.instances.len());
-        self.sharing_tenants = homes.as_ref().map_or(0, |_| self.instances.len() as u64);
+        self.is_in_cluster = homes.is_some();
         // Tenants can be due without a pause.
         while now().is_some() && clock.corrected_millis() - now_ms < MAX_ROUND_MS {
             let batch_ms = clock.corrected_millis();
@@ -279,7 +279,10 @@ impl Schedule {
     fn next_time(&self, tenant: &TenantId, instance: &Instance, now_ms: i64) -> i64 {
         let interval = instance.config().registry.collection_interval;
         let due_ms = next_collection_ms(tenant, interval, now_ms);
-        aligned(due_ms, interval, self.sharing_tenants)
+        match self.is_in_cluster {
+            true => aligned(due_ms, interval, self.instances.len() as u64),
+            false => due_ms,
+        }
     }
 }
 
