@@ -64,9 +64,10 @@ struct Queue {
     granting_tasks: usize,
 }
 
-/// Permission to use CPU time: a future that is ready once it is granted or refused.
+/// Permission to use CPU time: a future that is ready once it is granted or refused. It also yields the time of
+/// its wait.
 #[derive(Debug)]
-pub(crate) struct CpuPermit(Option<oneshot::Receiver<Decision>>);
+pub(crate) struct CpuPermit(Option<(oneshot::Receiver<Decision>, Instant)>);
 
 impl CpuFairQueue {
     /// Creates a queue for the worker threads of the current Tokio runtime.
@@ -109,7 +110,7 @@ impl CpuFairQueue {
         tenant: &TenantId,
         work: Work,
         saves_by_timeout: bool,
-    ) -> Option<oneshot::Receiver<Decision>> {
+    ) -> Option<(oneshot::Receiver<Decision>, Instant)> {
         if !self.is_saturated() {
             return None;
         }
@@ -135,7 +136,7 @@ impl CpuFairQueue {
                 .tasks
                 .spawn("cpu-permits", self.clone().grant_permits());
         }
-        Some(granted)
+        Some((granted, since))
     }
 
     /// Whether there is more work than the CPUs can do, on worker threads or blocking ones.
@@ -209,16 +210,17 @@ impl CpuPermit {
 }
 
 impl Future for CpuPermit {
-    type Output = Decision;
+    type Output = (Decision, Duration);
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Decision> {
-        let Some(granted) = &mut self.0 else {
-            return Poll::Ready(Decision::Proceed);
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let Some((granted, since)) = &mut self.0 else {
+            return Poll::Ready((Decision::Proceed, Duration::ZERO));
         };
         let decision = ready!(Pin::new(granted).poll(context));
+        let waited = since.elapsed();
         self.0 = None;
         // An error means that the runtime shuts down. Then there is nothing to wait for.
-        Poll::Ready(decision.unwrap_or(Decision::Proceed))
+        Poll::Ready((decision.unwrap_or(Decision::Proceed), waited))
     }
 }
 

@@ -1,7 +1,8 @@
 //! Decides whether a connection has to wait for a CPU permit before more of it is read.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use model::TenantId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -28,6 +29,8 @@ struct State {
     partial_requests: AtomicUsize,
     /// The bytes for which requests are still rejected, because the connection has waited for too long.
     bytes_to_reject: AtomicUsize,
+    /// The milliseconds for which it has waited for permits since a request was last received.
+    waited_ms: AtomicU64,
     /// One permit, held by a rejected request whose body is read to its end.
     drain_slot: OnceLock<Arc<Semaphore>>,
 }
@@ -63,6 +66,15 @@ impl ConnectionReads {
     /// Records that such a request has been received, or has been dropped.
     pub(crate) fn end_request(&self) {
         self.0.partial_requests.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn add_wait(&self, time: Duration) {
+        (self.0.waited_ms).fetch_add(time.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// Returns how long the request that has just been received has waited to be read.
+    pub(crate) fn take_wait(&self) -> Duration {
+        Duration::from_millis(self.0.waited_ms.swap(0, Ordering::Relaxed))
     }
 
     /// Rejects the requests that have waited in the connection.
