@@ -44,8 +44,8 @@ def build(kind: str, programs: Path, system: System, release: int) -> str:
     scripts = REPOSITORY / "operations/packages"
     env = {
         "RELEASE": str(release),
-        # The test with lintian builds a compressed package.
-        "COMPRESSION": "0",
+        # Compression takes long, so only one package of each format has it.
+        "COMPRESSION": "1" if release == 2 else "0",
         "RPMBUILD": str(scripts / "rpmbuild.sh"),
         "RPM_UNPACKED": str(TOOLS / "rpm"),
     }
