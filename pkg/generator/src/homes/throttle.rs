@@ -42,13 +42,15 @@ const STRETCH: u32 = 5;
 #[derive(Debug, Default)]
 pub struct Throttle(Mutex<State>);
 
-/// The kinds of work. Each has its own token bucket, so that neither starves the other.
+/// The kinds of work. Each has its own token bucket, so that none starves the others.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Work {
     /// A collection that is due.
     Collection,
     /// A tick of a tenant that sends requests: a takeover, an invitation, increments, a further round or a retry.
     Requests,
+    /// The spill file of an overdue tenant.
+    Spill,
 }
 
 #[derive(Debug, Default)]
@@ -148,20 +150,11 @@ impl Throttle {
     pub(crate) fn admits(&self, work: Work) -> bool {
         self.0.lock().limit.as_mut().is_none_or(|limit| {
             let has_token = *limit.tokens(work) >= 1.0;
-            if !has_token {
+            // Postponed files do not raise the rate, because their tenants need none once their rounds have run.
+            if !has_token && !matches!(work, Work::Spill) {
                 limit.since_postponed = Duration::ZERO;
             }
             has_token
-        })
-    }
-
-    /// Returns how many of these spill files may be written now. The others do not raise the rate, because they need no
-    /// file once their rounds have run.
-    pub(super) fn admit_spills(&self, files: usize) -> usize {
-        self.0.lock().limit.as_mut().map_or(files, |limit| {
-            let admitted = files.min(limit.spill_tokens as usize);
-            limit.spill_tokens -= admitted as f64;
-            admitted
         })
     }
 
@@ -198,6 +191,7 @@ impl Limit {
         match work {
             Work::Collection => &mut self.collection_tokens,
             Work::Requests => &mut self.request_tokens,
+            Work::Spill => &mut self.spill_tokens,
         }
     }
 
@@ -296,7 +290,8 @@ mod tests {
         let (throttle, begin) = (Throttle::default(), Instant::now());
         let files = Vec::from_iter((0..83).map(|second| {
             throttle.note_tick(begin + Duration::from_secs(second));
-            throttle.admit_spills(512)
+            let admitted = (0..512).take_while(|_| throttle.admits(Work::Spill));
+            admitted.inspect(|_| throttle.charge(Work::Spill)).count()
         }));
         assert_eq!(files[..2], [512; 2]);
         assert_eq!(

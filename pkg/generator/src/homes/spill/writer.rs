@@ -18,7 +18,7 @@ use super::{File, FileState, Place, ROUND_TIME};
 use crate::homes::calls::transfer_time;
 use crate::homes::entry::Entry;
 use crate::homes::state_files::SEED;
-use crate::homes::{Homes, LOG_INTERVAL, Reservation, wire};
+use crate::homes::{Homes, LOG_INTERVAL, Reservation, Work, wire};
 use crate::state::directory::SaveError;
 use crate::state::pieces;
 
@@ -123,7 +123,7 @@ impl Homes {
     pub(crate) fn run_spills(&self, shutdown: &Shutdown) {
         self.state.spills.has_thread.store(true, Ordering::Relaxed);
         let mut paused_until = Instant::now();
-        while !shutdown.wait_blocking(self.throttle().stretch(PASS_INTERVAL)) {
+        while !shutdown.wait_blocking(PASS_INTERVAL) {
             self.spill(Instant::now(), 0);
             let start = Instant::now();
             if !self.has_quorum() {
@@ -179,15 +179,18 @@ impl Homes {
             schedule.scan_at = now + self.throttle().stretch(SCAN_INTERVAL);
             schedule.due = self.scan(now);
         }
-        let mut tenants = std::mem::take(&mut *writer.urgent.lock());
+        let urgent = std::mem::take(&mut *writer.urgent.lock());
         // Without CPU, all tenants become overdue together. A full batch would then delay heartbeats and cost the quorum.
-        let files = self.throttle().admit_spills(limit.min(schedule.due.len()));
-        tenants.extend(schedule.due.drain(..files));
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        for change in tenants
-            .into_iter()
+        let is_admitted = |_: &mut TenantId| self.throttle().admits(Work::Spill);
+        let overdue = std::iter::from_fn(|| schedule.due.pop_front_if(is_admitted))
+            .take(limit)
+            .filter(|it| !urgent.contains(it))
             .filter_map(|it| self.prepare_change(it, now))
-        {
+            // Only a file takes a token, or a tenant that lacks the memory for one would take them all.
+            .inspect(|_| self.throttle().charge(Work::Spill));
+        let changes = (urgent.iter()).filter_map(|it| self.prepare_change(it.clone(), now));
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for change in changes.chain(overdue) {
             bytes += change.content.as_ref().map_or(0, SavedHome::encoded_len);
             batch.push(change);
             if batch.len() >= BATCH_FILES || bytes >= FULL_BATCH_BYTES {
