@@ -298,7 +298,7 @@ async fn request_that_has_waited_for_too_long_is_rejected() {
 }
 
 #[tokio::test]
-async fn waits_to_be_read_and_to_be_processed_add_up_for_one_request() {
+async fn waits_to_be_read_and_to_be_processed_add_up() {
     let queue = saturated_queue();
     let budget = MemoryBudget::with_cpu_queue(usize::MAX.into(), queue.clone());
     let (connection, mut extensions) = (ConnectionReads::default(), Extensions::new());
@@ -315,8 +315,14 @@ async fn waits_to_be_read_and_to_be_processed_add_up_for_one_request() {
     // The only thread is busy.
     std::thread::sleep(to_process);
     assert_eq!(join_all(permits).await, [Ok(()); 2]);
-    assert!(requests[0].cpu_wait() >= to_read + to_process);
-    assert!((to_process..to_read).contains(&requests[1].cpu_wait()));
+    for request in &requests {
+        assert!(request.cpu_wait() >= to_read + to_process);
+    }
+    for name in ["after requests", "idle"] {
+        drop(connection.permit_to_read(0));
+        assert_eq!(connection.waited(), Duration::ZERO, "{name}");
+        connection.add_wait(to_read);
+    }
 }
 
 #[tokio::test]

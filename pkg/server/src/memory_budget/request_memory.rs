@@ -138,7 +138,7 @@ impl RequestMemory {
         let permit = match self.0.reservation.get() {
             Some(reservation) if !self.0.has_requested_cpu.swap(true, Ordering::Relaxed) => {
                 if let Some(connection) = &self.0.connection {
-                    self.add_cpu_wait(connection.take_wait());
+                    self.add_cpu_wait(connection.waited());
                 }
                 let work = match self.is_from_node() {
                     true => Work::Finish,
