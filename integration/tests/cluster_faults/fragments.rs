@@ -1,5 +1,8 @@
 //! Gossip works on a network with an MTU of 1,280 that drops IP fragments.
 
+use rand::SeedableRng as _;
+use rand::distr::{Alphanumeric, SampleString as _};
+use rand::rngs::StdRng;
 use spanmill_integration::{ClusterConfig, Network};
 
 use super::{KEY, has_metric, node, push};
@@ -20,12 +23,17 @@ fn sixteen_nodes_form_a_cluster_without_ip_fragments() -> anyhow::Result<()> {
         let config = ClusterConfig::seeded_by(&[&hosts[0], &hosts[3]]).with(KEY)?;
         // So that two CPUs suffice for sixteen debug builds.
         let config = config.with("memberlist: {gossip_interval: 1s}")?;
-        let mut nodes = Vec::new();
+        let (mut nodes, mut random) = (Vec::new(), StdRng::seed_from_u64(1));
         for host in hosts {
-            // Such ids make messages as long as those of 70 nodes: more than four datagrams.
+            // Such ids make messages longer than four datagrams, even with compression.
             let id = format!(
-                "metrics_generator: {{ring: {{instance_id: {:x<300}}}}}",
-                host.name()
+                "{}x{}",
+                host.name(),
+                Alphanumeric.sample_string(&mut random, 296)
+            );
+            let id = format!(
+                "metrics_generator: {{ring: {{instance_id: {}}}}}",
+                id.to_lowercase()
             );
             let mut node = node(host, &config.clone().with(&id)?)?;
             node.begin()?;
