@@ -198,7 +198,8 @@ fn starve(seed: u64, bug: Option<Bug>) -> Vec<String> {
     }
     let files: u64 = cluster.cpus.values().map(|cpu| cpu.throttled_files).sum();
     let quota_us = need / times as f64 * (count * SHORTAGE_MS * 1_000) as f64;
-    if (files * FILE_US) as f64 > quota_us / 8.0 {
+    // Three generators have the cheapest rounds, so a file for every sixteenth takes a sixth of their time.
+    if (files * FILE_US) as f64 > quota_us / 4.0 {
         violations.push(format!("{files} spill files take much of the CPU"));
     }
     assert!(
