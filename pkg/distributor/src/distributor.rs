@@ -21,7 +21,6 @@ use crate::error::{DiscardReason, ReceiveError};
 use crate::limits::Limits;
 use crate::metrics::{DistributorMetrics, Receiver, TenantMetrics};
 use crate::rejections::RejectionLog;
-use crate::route::CPU_WAIT;
 use crate::usage::UsageTracker;
 
 /// Validates the spans of a request, checks the limits of its tenant, and sends them to generators.
@@ -225,8 +224,7 @@ impl Distributor {
             // A generator in this process writes the spans to disk, which can block.
             leave_connection_task().await;
         }
-        let send = |push| CPU_WAIT.scope(memory.cpu_wait(), self.generators.push(push));
-        let mut result = send(push.clone()).await;
+        let mut result = self.generators.push(push.clone()).await;
         // After other errors, the same bytes have to come again. Generators would not recognize changed ones.
         if let Err(
             PushError::Malformed { .. }
@@ -244,7 +242,7 @@ impl Distributor {
                 outcome.rejected_spans += undecodable;
                 let message = format!("rejected spans: {undecodable} that cannot be decoded");
                 append_message(&mut outcome.message, &message);
-                result = send(Push { request, ..push }).await;
+                result = self.generators.push(Push { request, ..push }).await;
             }
         }
         let applied = result.map_err(|error| pending.reject(error.into()))?;

@@ -55,14 +55,6 @@ const PUSH_TIMEOUT: Duration = Duration::from_secs(4);
 /// The same time if `remote_timeout` is raised, at most.
 const MAX_PUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The least time for the calls of a request that has waited for long. With less, they would only leave shares in doubt.
-const MIN_PUSH_TIMEOUT: Duration = Duration::from_secs(1);
-
-tokio::task_local! {
-    /// The time for which the current request has waited for CPU time. Its client's timeout has run meanwhile.
-    pub(crate) static CPU_WAIT: Duration;
-}
-
 /// Pushes spans to the generators that own their traces. Clones share everything.
 #[derive(Clone, Debug)]
 pub struct ClusterPusher(Arc<ClusterPusherDependencies>);
@@ -159,15 +151,13 @@ impl PushSpans for ClusterPusher {
         // An operator who raises the timeout of a call has clients that wait longer.
         let timeout =
             Some(dependencies.clients.remote_timeout()).filter(|it| *it > DEFAULT_REMOTE_TIMEOUT);
-        let timeout = timeout.map_or(PUSH_TIMEOUT, |it| it.min(MAX_PUSH_TIMEOUT));
-        let waited = CPU_WAIT.try_with(|it| *it).unwrap_or_default();
         let context = PushContext {
             dependencies,
             push: &push,
             settings: dependencies.overrides.for_tenant(&push.tenant),
             metrics,
             started_at,
-            deadline: started_at + timeout.saturating_sub(waited).max(MIN_PUSH_TIMEOUT),
+            deadline: started_at + timeout.map_or(PUSH_TIMEOUT, |it| it.min(MAX_PUSH_TIMEOUT)),
         };
         let mut progress = ProgressGuard::new(&context, key, origin, version);
         let result = Attempt::new(&context, &mut progress).run(earlier).await;

@@ -195,9 +195,7 @@ impl ReadPacing {
             (self.read, self.has_paused) = (0, false);
         }
         if let Some(permit) = &mut self.wait {
-            let (decision, waited) = ready!(Pin::new(permit).poll(context));
-            self.connection.add_wait(waited);
-            if decision == Decision::Reject {
+            if ready!(Pin::new(permit).poll(context)) == Decision::Reject {
                 self.connection.begin_rejecting();
             }
             self.wait = None;

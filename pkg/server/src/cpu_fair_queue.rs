@@ -64,10 +64,9 @@ struct Queue {
     granting_tasks: usize,
 }
 
-/// Permission to use CPU time: a future that is ready once it is granted or refused. It also yields the time of
-/// its wait.
+/// Permission to use CPU time: a future that is ready once it is granted or refused.
 #[derive(Debug)]
-pub(crate) struct CpuPermit(Option<(oneshot::Receiver<Decision>, Instant)>);
+pub(crate) struct CpuPermit(Option<oneshot::Receiver<Decision>>);
 
 impl CpuFairQueue {
     /// Creates a queue for the worker threads of the current Tokio runtime.
@@ -110,7 +109,7 @@ impl CpuFairQueue {
         tenant: &TenantId,
         work: Work,
         saves_by_timeout: bool,
-    ) -> Option<(oneshot::Receiver<Decision>, Instant)> {
+    ) -> Option<oneshot::Receiver<Decision>> {
         if !self.is_saturated() {
             return None;
         }
@@ -136,7 +135,7 @@ impl CpuFairQueue {
                 .tasks
                 .spawn("cpu-permits", self.clone().grant_permits());
         }
-        Some((granted, since))
+        Some(granted)
     }
 
     /// Whether there is more work than the CPUs can do, on worker threads or blocking ones.
@@ -210,17 +209,16 @@ impl CpuPermit {
 }
 
 impl Future for CpuPermit {
-    type Output = (Decision, Duration);
+    type Output = Decision;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Some((granted, since)) = &mut self.0 else {
-            return Poll::Ready((Decision::Proceed, Duration::ZERO));
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Decision> {
+        let Some(granted) = &mut self.0 else {
+            return Poll::Ready(Decision::Proceed);
         };
         let decision = ready!(Pin::new(granted).poll(context));
-        let waited = since.elapsed();
         self.0 = None;
         // An error means that the runtime shuts down. Then there is nothing to wait for.
-        Poll::Ready((decision.unwrap_or(Decision::Proceed), waited))
+        Poll::Ready(decision.unwrap_or(Decision::Proceed))
     }
 }
 

@@ -176,9 +176,7 @@ impl<'a> ShareDelivery<'a> {
             let doubt = self.earlier_doubt.unwrap_or_default() + elapsed;
             // After a longer wait, any generator could discard the spans as too old.
             let max_silence = MAX_SILENCE.min(self.context.settings.ingestion_time_range_slack / 2);
-            // An attempt with an early deadline must reach this decision, too.
-            let had_chance = elapsed >= LAST_CHANCE.min(self.time_left());
-            if had_chance && doubt.min(client.silence()) >= max_silence {
+            if elapsed >= LAST_CHANCE && doubt.min(client.silence()) >= max_silence {
                 return DeliveryOutcome::TryNextOwner {
                     reason,
                     is_in_doubt,

@@ -328,27 +328,6 @@ async fn late_response_of_a_generator_declared_dead_is_accepted() {
     assert_eq!(cluster.tenant_metric("spans_possibly_duplicated"), 0);
 }
 
-#[tokio::test]
-async fn wait_for_cpu_time_shortens_the_wait_for_a_generator() {
-    let cluster = Cluster::new(1);
-    cluster.nodes[0].faults.freeze();
-    let (fresh, delayed) = (request(0..10), request(10..20));
-    let push_delayed = async {
-        cluster.nodes[0].faults.fault_hit.notified().await;
-        let memory = server::RequestMemory::default();
-        memory.add_cpu_wait(std::time::Duration::from_secs(3));
-        let tenant = crate::harness::tenant();
-        let push = (cluster.distributor).push(tenant, delayed.clone(), false, memory);
-        push.await.unwrap_err();
-        cluster.nodes[0].faults.thaw();
-    };
-    // With equal timeouts, the first request would have failed before the generator continues.
-    let (response, ()) = tokio::join!(cluster.push(&fresh), push_delayed);
-    response.unwrap();
-    cluster.push(&delayed).await.unwrap();
-    assert_eq!(cluster.counted(), [60]);
-}
-
 /// Another generator that took these spans would soon be short of memory as well.
 #[tokio::test]
 async fn spans_of_an_overloaded_generator_do_not_go_to_others() {

@@ -1,8 +1,7 @@
 //! Decides whether a connection has to wait for a CPU permit before more of it is read.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use model::TenantId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -29,10 +28,6 @@ struct State {
     partial_requests: AtomicUsize,
     /// The bytes for which requests are still rejected, because the connection has waited for too long.
     bytes_to_reject: AtomicUsize,
-    /// The milliseconds for which the requests of its last read have waited for permits.
-    waited_ms: AtomicU64,
-    /// Whether a request has ended in that read.
-    has_ended_request: AtomicBool,
     /// One permit, held by a rejected request whose body is read to its end.
     drain_slot: OnceLock<Arc<Semaphore>>,
 }
@@ -68,16 +63,6 @@ impl ConnectionReads {
     /// Records that such a request has been received, or has been dropped.
     pub(crate) fn end_request(&self) {
         self.0.partial_requests.fetch_sub(1, Ordering::Relaxed);
-        self.0.has_ended_request.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn add_wait(&self, time: Duration) {
-        (self.0.waited_ms).fetch_add(time.as_millis() as u64, Ordering::Relaxed);
-    }
-
-    /// Returns how long a request that has just been received has waited to be read.
-    pub(crate) fn waited(&self) -> Duration {
-        Duration::from_millis(self.0.waited_ms.load(Ordering::Relaxed))
     }
 
     /// Rejects the requests that have waited in the connection.
@@ -111,14 +96,10 @@ impl ConnectionReads {
     pub(crate) fn permit_to_read(&self, bytes: usize) -> Option<CpuPermit> {
         let state = &*self.0;
         let (queue, tenant) = state.first_tenant.get()?;
-        let has_partial_request = state.partial_requests.load(Ordering::Relaxed) > 0;
-        // Waits add up only within a request. An idle connection waits, too.
-        if state.has_ended_request.swap(false, Ordering::Relaxed) || !has_partial_request {
-            state.waited_ms.store(0, Ordering::Relaxed);
-        }
         if state.is_shared.load(Ordering::Relaxed) {
             return None;
         }
+        let has_partial_request = state.partial_requests.load(Ordering::Relaxed) > 0;
         let to_reject = (state.bytes_to_reject.load(Ordering::Relaxed)).saturating_sub(bytes);
         let bytes = bytes as u64;
         let work = match (has_partial_request, to_reject) {

@@ -298,34 +298,6 @@ async fn request_that_has_waited_for_too_long_is_rejected() {
 }
 
 #[tokio::test]
-async fn waits_to_be_read_and_to_be_processed_add_up() {
-    let queue = saturated_queue();
-    let budget = MemoryBudget::with_cpu_queue(usize::MAX.into(), queue.clone());
-    let (connection, mut extensions) = (ConnectionReads::default(), Extensions::new());
-    extensions.insert(connection.clone());
-    let (to_read, to_process) = (Duration::from_secs(60), Duration::from_millis(20));
-    queue.permit(&tenant("noisy"), Work::Process(LONG)).await;
-    connection.add_wait(to_read);
-    let requests = [(); 2].map(|()| {
-        let request = RequestMemory::of(&extensions);
-        request.reserve(&budget, &tenant("noisy"), 10).unwrap();
-        request
-    });
-    let permits = requests.each_ref().map(RequestMemory::wait_for_cpu);
-    // The only thread is busy.
-    std::thread::sleep(to_process);
-    assert_eq!(join_all(permits).await, [Ok(()); 2]);
-    for request in &requests {
-        assert!(request.cpu_wait() >= to_read + to_process);
-    }
-    for name in ["after requests", "idle"] {
-        drop(connection.permit_to_read(0));
-        assert_eq!(connection.waited(), Duration::ZERO, "{name}");
-        connection.add_wait(to_read);
-    }
-}
-
-#[tokio::test]
 async fn late_connection_rejects_its_requests_until_it_has_caught_up() {
     let queue = saturated_queue();
     let budget = MemoryBudget::with_cpu_queue(usize::MAX.into(), queue.clone());

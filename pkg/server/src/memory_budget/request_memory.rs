@@ -1,8 +1,7 @@
 //! The memory reservation of one request, shared by everything that reads the request.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use http::Extensions;
 use model::TenantId;
@@ -39,7 +38,6 @@ struct RequestState {
     has_requested_cpu: AtomicBool,
     /// Whether the whole request has been received, or will not be.
     is_received: AtomicBool,
-    cpu_wait_ms: AtomicU64,
 }
 
 impl RequestMemory {
@@ -137,9 +135,6 @@ impl RequestMemory {
         self.0.mark_received();
         let permit = match self.0.reservation.get() {
             Some(reservation) if !self.0.has_requested_cpu.swap(true, Ordering::Relaxed) => {
-                if let Some(connection) = &self.0.connection {
-                    self.add_cpu_wait(connection.waited());
-                }
                 let work = match self.is_from_node() {
                     true => Work::Finish,
                     false => Work::Process,
@@ -151,23 +146,12 @@ impl RequestMemory {
         let request = self.clone();
         async move {
             if let Some(permit) = permit
-                && let (Decision::Proceed, waited) = permit.await
+                && permit.await == Decision::Proceed
             {
-                request.add_cpu_wait(waited);
                 return Ok(());
             }
             request.remember_rejection(Err(Overloaded::OutOfCpu))
         }
-    }
-
-    /// Returns how long the request has waited for CPU time, to be read and to be processed.
-    pub fn cpu_wait(&self) -> Duration {
-        Duration::from_millis(self.0.cpu_wait_ms.load(Ordering::Relaxed))
-    }
-
-    /// Adds to [`RequestMemory::cpu_wait`].
-    pub fn add_cpu_wait(&self, time: Duration) {
-        (self.0.cpu_wait_ms).fetch_add(time.as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Runs long work on a thread for blocking tasks, once a slot for such work is free. The
