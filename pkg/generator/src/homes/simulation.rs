@@ -41,8 +41,8 @@ const VERSION_STEP: usize = 31;
 
 /// Seeds with rare situations: series go stale on a home that is cut off; the answer with a final state is slow; two
 /// of three voters are stopped; one of two voters gets no answers, and proposes rosters at the same times as the other;
-/// a minority stays broken for 15 minutes.
-const RARE_SEEDS: [u64; 5] = [2076, 2392, 722_423_680, 660_868_713, 155];
+/// a minority stays broken for 15 minutes; a former home with a spill file has other increments at each claim.
+const RARE_SEEDS: [u64; 6] = [2076, 2392, 722_423_680, 660_868_713, 155, 1_010_846_769];
 
 /// A planted bug, by which the simulation is tested itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -220,8 +220,10 @@ impl Entry {
             .state
             .as_ref()
             .is_some_and(|it| Some(it.mark.version) != copy);
+        // Increments can change between any two claims, so a candidate must not wait until the file has those, too.
+        let has_states = |saved: &Exposure| saved.has_same_states(&self.machine.exposure());
         match &mut self.spill.file {
-            Some(file) if is_own && !file.is_current(&self.machine) => {
+            Some(file) if is_own && !file.exposure.as_ref().is_some_and(has_states) => {
                 file.is_claimed = true;
                 homes.state.spills.hurry(tenant);
                 Answer::default()

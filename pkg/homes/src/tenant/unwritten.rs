@@ -15,6 +15,13 @@ pub struct Exposure {
     increments: Vec<(u64, u64)>,
 }
 
+impl Exposure {
+    /// Returns whether both have the same states, whatever their increments are.
+    pub fn has_same_states(&self, other: &Self) -> bool {
+        self.states == other.states
+    }
+}
+
 impl Tenant {
     /// Returns the number of spans in its states and increments that are in no sample, and that no home has taken.
     pub fn unwritten_spans(&self, view: &View) -> u64 {
