@@ -49,7 +49,7 @@ pub(crate) enum Work {
     Collection,
     /// A tick of a tenant that sends requests: a takeover, an invitation, increments, a further round or a retry.
     Requests,
-    /// The spill file of an overdue tenant.
+    /// The spill file of an overdue tenant, while there is a quorum.
     Spill,
 }
 

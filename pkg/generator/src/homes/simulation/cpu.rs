@@ -249,6 +249,31 @@ fn all_tenants_get_samples_whatever_happens_to_the_cpu() {
 }
 
 #[test]
+fn throttled_generator_without_a_quorum_saves_all_its_tenants() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new(0, Options::default(), directory.path());
+    let generators = Vec::from_iter(GENERATORS.take(3));
+    cluster.start(0);
+    generators.iter().for_each(|it| cluster.start(*it));
+    cluster.wait(3_000);
+    let tenant = |number| TenantId::parse(&format!("tenant-{number}")).unwrap();
+    (0..45).for_each(|it| cluster.push_span_of(&tenant(it)));
+    cluster.wait(3 * COLLECTION_INTERVAL_MS);
+    (0..45).for_each(|it| cluster.push_span_of(&tenant(it)));
+    for number in &generators[1..] {
+        cluster.crash(*number, cluster.now_ms);
+    }
+    let homes = cluster.nodes[generators[0]].accepting().unwrap().clone();
+    for _ in 0..100 {
+        homes.throttle().note_tick(cluster.now());
+        cluster.wait(300);
+    }
+    assert!(homes.throttle().is_on() && !homes.has_quorum());
+    assert!(homes.spill_directories().len() > 5);
+    assert_eq!(homes.unsaved_spans(), 0);
+}
+
+#[test]
 fn samples_stop_without_throttling() {
     let mut violations = (0..3).flat_map(|seed| starve(seed, Some(Bug::IgnoresLackOfCpu)));
     assert!(violations.any(|it| it.contains("has no samples")));

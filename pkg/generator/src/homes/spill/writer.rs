@@ -181,13 +181,18 @@ impl Homes {
         }
         let urgent = std::mem::take(&mut *writer.urgent.lock());
         // Without CPU, all tenants become overdue together. A full batch would then delay heartbeats and cost the quorum.
-        let is_admitted = |_: &mut TenantId| self.throttle().admits(Work::Spill);
+        // Without a quorum, only files can save counts, so they take the place of collections.
+        let work = match self.has_quorum() {
+            true => Work::Spill,
+            false => Work::Collection,
+        };
+        let is_admitted = |_: &mut TenantId| self.throttle().admits(work);
         let overdue = std::iter::from_fn(|| schedule.due.pop_front_if(is_admitted))
             .take(limit)
             .filter(|it| !urgent.contains(it))
             .filter_map(|it| self.prepare_change(it, now))
             // Only a file takes a token, or a tenant that lacks the memory for one would take them all.
-            .inspect(|_| self.throttle().charge(Work::Spill));
+            .inspect(|_| self.throttle().charge(work));
         let changes = (urgent.iter()).filter_map(|it| self.prepare_change(it.clone(), now));
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for change in changes.chain(overdue) {
@@ -226,7 +231,10 @@ impl Homes {
                 true => self.collection_after(&tenant, since, now),
                 false => since,
             });
-            if self.is_file_due(&tenant, &entry, &view, spans, now) {
+            if entry.spill.is_overdue {
+                // These counts have left another file, and the writer found the tenant locked.
+                writer.hurry(&tenant);
+            } else if self.is_file_due(&tenant, &entry, &view, spans, now) {
                 due.push((since.max(entry.spill.saved_at), tenant));
             }
         }
