@@ -269,7 +269,9 @@ impl TenantUsage {
         } else {
             lines.next()
         }?;
-        if now - line.front()?.since >= FIFO_LIMIT {
+        let oldest = line.front()?;
+        // Rejections pause for an old push of a distributor, so newer ones must not pass it.
+        if now - oldest.since >= FIFO_LIMIT && !matches!(oldest.work, Work::Finish(_)) {
             line.pop_back()
         } else {
             line.pop_front()
