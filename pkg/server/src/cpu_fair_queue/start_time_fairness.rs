@@ -259,7 +259,7 @@ impl TenantUsage {
     /// their end before new ones. Otherwise they would fill the memory and then be rejected, which
     /// costs a third of the work.
     ///
-    /// Within a priority the oldest goes first, or the newest once the oldest has waited for
+    /// Within a priority the oldest goes first. Among clients, the newest does once the oldest has waited for
     /// longer than [`FIFO_LIMIT`].
     fn next(&mut self, now: Instant) -> Option<Waiter> {
         self.permits += 1;

@@ -232,7 +232,7 @@ impl Homes {
                 false => since,
             });
             if entry.spill.is_overdue {
-                // These counts have left another file, and the writer found the tenant locked.
+                // These counts have left another file, and the writer lacked the tenant's lock or memory.
                 writer.hurry(&tenant);
             } else if self.is_file_due(&tenant, &entry, &view, spans, now) {
                 due.push((since.max(entry.spill.saved_at), tenant));
