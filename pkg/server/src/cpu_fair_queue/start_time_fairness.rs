@@ -259,7 +259,7 @@ impl TenantUsage {
     /// their end before new ones. Otherwise they would fill the memory and then be rejected, which
     /// costs a third of the work.
     ///
-    /// Within a priority the oldest goes first. Among clients, the newest does once the oldest has waited for
+    /// Within a priority the oldest goes first, or the newest once the oldest has waited for
     /// longer than [`FIFO_LIMIT`].
     fn next(&mut self, now: Instant) -> Option<Waiter> {
         self.permits += 1;
@@ -269,9 +269,7 @@ impl TenantUsage {
         } else {
             lines.next()
         }?;
-        let oldest = line.front()?;
-        // Rejections pause for an old push of a distributor, so newer ones must not pass it.
-        if now - oldest.since >= FIFO_LIMIT && !matches!(oldest.work, Work::Finish(_)) {
+        if now - line.front()?.since >= FIFO_LIMIT {
             line.pop_back()
         } else {
             line.pop_front()

@@ -118,13 +118,12 @@ fn late_request_is_rejected_although_an_older_connection_lacks_the_time_for_that
 }
 
 #[test]
-fn only_an_old_push_of_a_distributor_goes_before_rejections() {
+fn rejections_do_not_make_the_push_of_a_distributor_late() {
     let (now, push) = (Instant::now(), Work::Finish(FREE_LEAD));
     let mut line = Line::of(&[]);
     line.saves_by_timeout = false;
     line.add(now - MAX_WAIT, Work::ReadNext(FREE_LEAD));
     line.add(now - FIFO_LIMIT, push);
-    line.add(now, Work::Finish(2 * FREE_LEAD));
 
     let (decision, waiters) = line.order.next(now).unwrap();
     assert_eq!((decision, waiters[0].work), (Decision::Proceed, push));
