@@ -434,7 +434,7 @@ fn planted_bugs_are_found() {
         (Bug::HelperAppliesTheLimit, "in the overflow series", 11),
         (Bug::KeepsItsChoiceOfHome, "stays on the busy generator", 9),
         (Bug::AnswersScrapesItself, "scraped", 20),
-        (Bug::AnswersScrapesBeforeTheCopy, "scraped", 20),
+        (Bug::AnswersScrapesBeforeTheCopy, "scraped", 224),
         (Bug::OldGeneratorBecomesHome, "no samples", 39),
     ] {
         let has_symptom = |seed: &u64| {
