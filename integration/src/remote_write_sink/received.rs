@@ -23,7 +23,7 @@ pub struct Received {
     stored: Vec<ReceivedSeries>,
     /// The positions in `stored`, sorted for tests.
     tenants: BTreeMap<String, BTreeMap<SeriesKey, usize>>,
-    /// The same positions by id, so that a request compares no labels.
+    /// The position in `stored` for each series id. The sink finds a series here without comparing labels.
     positions: BTreeMap<SeriesId, usize>,
     index: SeriesIndex,
     rejections: Rejections,

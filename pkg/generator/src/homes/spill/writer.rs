@@ -181,7 +181,7 @@ impl Homes {
         }
         let urgent = std::mem::take(&mut *writer.urgent.lock());
         // Without CPU, all tenants become overdue together. A full batch would then delay heartbeats and cost the quorum.
-        // Without a quorum, only files can save counts, so they take the place of collections.
+        // Without a quorum, only files can save counts, so they use the tokens of collections.
         let work = match self.has_quorum() {
             true => Work::Spill,
             false => Work::Collection,
