@@ -57,6 +57,8 @@ pub struct CollectStats {
     pub has_removals: bool,
     /// The number of label sets with series that begin at 0 in the next collection, without a further span.
     pub postponed: u64,
+    /// Whether the next collection can send exemplars without a further span.
+    pub has_deferred_exemplars: bool,
 }
 
 /// A collection in progress.
@@ -257,6 +259,7 @@ impl<S: SampleSink> Run<'_, S> {
                 collected |= column.bit;
             }
         }
+        self.stats.has_deferred_exemplars |= writer.has_deferred_exemplars;
         slot.head.collected |= collected;
         let consumers = Consumer::bits(self.times.consumers);
         slot.exemplars

@@ -192,7 +192,7 @@ impl Registry {
             // A scrape that came too early for this collection also came before the end of the lives that wait.
             self.unscraped.note_early_scrape();
         }
-        if stats.postponed > 0 {
+        if stats.postponed > 0 || stats.has_deferred_exemplars {
             // The next collection changes the state even without a push, so that has to be saved again.
             self.lanes.count_batch();
         }

@@ -26,6 +26,8 @@ pub(crate) struct Reader {
 /// Writes the series of one slot.
 pub(crate) struct SampleWriter<'a, S> {
     pub(crate) row: &'a [f64],
+    /// Whether a native histogram has left its exemplars to the next collection.
+    pub(crate) has_deferred_exemplars: bool,
     number: u32,
     head: &'a SlotHead,
     exemplars: &'a mut Exemplars,
@@ -57,6 +59,7 @@ impl<'a, S: SampleSink> SampleWriter<'a, S> {
         sink.started(slot.head.started_ms);
         Self {
             row: slot.row,
+            has_deferred_exemplars: false,
             number: slot.number,
             head: slot.head,
             exemplars: slot.exemplars,
@@ -173,6 +176,7 @@ impl<'a, S: SampleSink> SampleWriter<'a, S> {
             true => self.native_exemplars(column),
             false => Vec::new(),
         };
+        self.has_deferred_exemplars |= column.le.is_empty() && zero_ms.is_some();
         let sample = self
             .natives
             .sample(self.number, native, *cells, started_ms, now_ms);

@@ -13,7 +13,7 @@ use model::{Exemplar, HistogramSample, LabelSet, Metadata, MetricType, Point, Sa
 use proptest::prelude::*;
 use spanmill_registry::{
     Collection, Consumer, KeyHasher, Limits, MAX_METRICS, Metric, MetricKind, NativeBuckets,
-    Registry, Schema, TableId, Update,
+    Registry, Schema, SnapshotHeader, TableId, Update,
 };
 
 /// Returns the counts by bucket. The key of a value is the smallest `i` for which the value is at
@@ -460,7 +460,43 @@ fn native_histogram_that_is_switched_off_ends() {
     assert_eq!(written.plain["latency_count a"][0].value, 1.0);
 }
 
+fn saved(registry: &Registry) -> Vec<u8> {
+    let header = SnapshotHeader {
+        tenant: model::TenantId::parse("a").unwrap(),
+        saved_ms: 0,
+        last_sample_ms: 0,
+        labelling: 0,
+    };
+    let mut bytes = Vec::new();
+    registry.save(&header, &mut bytes).unwrap();
+    bytes
+}
+
 proptest! {
+    /// forall spans between collections: a caller that saves only after a change of `updates` has the same state as
+    /// one that always saves, and soon stops saving.
+    #[test]
+    fn update_count_reveals_each_change_by_a_collection(
+        has_classic: bool,
+        steps in prop::collection::vec(prop::option::weighted(0.4, ("[ab]", 0_u32..20)), 1..30),
+    ) {
+        let buckets = doubling(2, 3_000);
+        let (registry, table) = registry(if has_classic { both(buckets) } else { native(buckets) });
+        let (mut state, mut saved_updates) = (Vec::new(), None);
+        for (second, step) in (1..).zip(steps.into_iter().chain(vec![None; 8])) {
+            if let Some((name, exponent)) = step {
+                push(&registry, &table, second * 1_000, &[(&name, f64::from(1 << exponent), 1.0)]);
+            }
+            let before = registry.updates();
+            collect(&registry, second * 1_000 + 500);
+            if saved_updates != Some(registry.updates()) {
+                (state, saved_updates) = (saved(&registry), Some(before));
+            }
+            prop_assert_eq!(&state, &saved(&registry));
+        }
+        prop_assert_eq!(saved_updates, Some(registry.updates()));
+    }
+
     /// forall spans: two registries whose counts are added to a third give the same result as one
     /// registry, and every observation is in its bucket.
     #[test]

@@ -5,7 +5,6 @@
 
 use std::sync::atomic::Ordering;
 
-use overrides::HistogramMode;
 use registry::Counts;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -31,9 +30,6 @@ pub(super) struct Fingerprint {
     has_positions: bool,
     scrape_marks: u64,
     usage: (u64, usize),
-    /// The time of the last collection, for a tenant with native histograms. A collection can change them without a
-    /// span: it restarts them, and sends the exemplars of a new one only the second time.
-    native_collection_ms: Option<i64>,
 }
 
 impl Instance {
@@ -58,7 +54,6 @@ impl Instance {
 
     pub(super) fn fingerprint(&self) -> Fingerprint {
         let aggregator = self.aggregator();
-        let histograms = aggregator.config.registry.generate_native_histograms;
         Fingerprint {
             updates: aggregator.registry.updates(),
             received_spans: self.role().uncopied_spans(),
@@ -68,8 +63,6 @@ impl Instance {
             has_positions: self.has_positions(),
             scrape_marks: self.scrape_marks.checksum(),
             usage: (self.usage.spans(), self.usage.tallies()),
-            native_collection_ms: (histograms != HistogramMode::Classic)
-                .then(|| self.collector.last_sample().ms()),
         }
     }
 }

@@ -3,12 +3,9 @@ use overrides::HistogramMode;
 use super::*;
 
 #[test]
-fn fingerprint_changes_with_a_span_and_with_each_collection_of_native_histograms() {
-    for (mode, stays) in [
-        (HistogramMode::Classic, true),
-        (HistogramMode::Native, false),
-        (HistogramMode::Both, false),
-    ] {
+fn fingerprint_changes_with_a_span_and_stays_without_one() {
+    use HistogramMode::{Both, Classic, Native};
+    for mode in [Classic, Native, Both] {
         let (mut config, clock) = (config(), Clock::manual(NOW));
         config.registry.generate_native_histograms = mode;
         let fixture = Fixture {
@@ -24,7 +21,7 @@ fn fingerprint_changes_with_a_span_and_with_each_collection_of_native_histograms
         };
         fixture.push(0);
         let (first, second) = (collect(), collect());
-        assert_eq!(first == second, stays, "{mode:?}");
+        assert_eq!(first, second, "{mode:?}");
         fixture.push(0);
         assert_ne!(fingerprint(), second, "{mode:?}");
     }
