@@ -4,8 +4,8 @@
 //! A request waits here for a `CpuPermit` before it is processed, and a connection before more of
 //! it is read. As long as a worker thread of the runtime is idle now and then, every permit is
 //! granted at once. Otherwise a tenant that has used more than the others waits until nothing else
-//! is to be done. So a high-volume tenant does not delay a low-volume one. Work that has waited for two
-//! seconds is rejected.
+//! is to be done. So a high-volume tenant does not delay a low-volume one. Work that has waited for too
+//! long is rejected.
 //!
 //! Measurements and rejected alternatives: `docs/internals/adr/0026-fair-queue-for-cpu-time.md`.
 
@@ -25,7 +25,7 @@ use scheduler::{CpuQuota, QuotaPacer};
 use tokio::runtime::{Handle, RuntimeMetrics};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::time::{Timeout, sleep, timeout};
 
 pub(crate) use self::connection_reads::ConnectionReads;
 pub(crate) use self::start_time_fairness::{Decision, PERMIT_BYTES, Work};
@@ -40,6 +40,9 @@ use self::start_time_fairness::{FairOrder, Waiter};
 /// because the granting task resumes before them.
 const IDLE_ROUNDS: usize = 2;
 
+/// The waiting time after which work is rejected, so that its client gets a response before its timeout.
+const MAX_WAIT: Duration = Duration::from_secs(2);
+
 /// A fair queue for CPU time. Cloning is cheap and shares the queue.
 #[derive(Clone, Debug)]
 pub struct CpuFairQueue(Arc<Shared>);
@@ -49,8 +52,10 @@ struct Shared {
     workers: RuntimeMetrics,
     start: Instant,
     saturation: CpuSaturation,
-    /// One permit for each worker thread; held by work on threads for blocking tasks.
-    blocking_work: Arc<Semaphore>,
+    /// Replaces [`MAX_WAIT`] for all work except the pushes of distributors.
+    max_client_wait: Duration,
+    /// See [`CpuFairQueue::deferred_work`].
+    deferred_work: Arc<Semaphore>,
     queue: Mutex<Queue>,
     /// `None` if the process has no CPU limit.
     pacer: Option<Mutex<QuotaPacer>>,
@@ -66,20 +71,34 @@ struct Queue {
 
 /// Permission to use CPU time: a future that is ready once it is granted or refused.
 #[derive(Debug)]
-pub(crate) struct CpuPermit(Option<oneshot::Receiver<Decision>>);
+pub(crate) struct CpuPermit(Option<Wait>);
+
+#[derive(Debug)]
+enum Wait {
+    /// A connection must be read to reject its requests, so the rejection also needs a permit.
+    Connection(oneshot::Receiver<Decision>),
+    /// Rejecting a received request costs little, so it does not depend on the speed of the queue.
+    Request(Pin<Box<Timeout<oneshot::Receiver<Decision>>>>),
+}
 
 impl CpuFairQueue {
     /// Creates a queue for the worker threads of the current Tokio runtime.
     ///
     /// `tasks` runs the tasks that grant permits; there are none while the queue is empty. `quota`
-    /// is the CPU limit of the process, if it has one. Must be called within a Tokio runtime.
-    pub fn new(tasks: TaskGroup, quota: Option<CpuQuota>) -> Self {
+    /// is the CPU limit of the process, if it has one. `max_client_wait` is the longest wait
+    /// of a client for one permit, by default 2 s. Must be called within a Tokio runtime.
+    pub fn new(
+        tasks: TaskGroup,
+        quota: Option<CpuQuota>,
+        max_client_wait: Option<Duration>,
+    ) -> Self {
         let workers = Handle::current().metrics();
         Self(Arc::new(Shared {
-            blocking_work: Arc::new(Semaphore::new(workers.num_workers())),
+            deferred_work: Arc::new(Semaphore::new(workers.num_workers())),
             workers,
             start: Instant::now(),
             saturation: CpuSaturation::default(),
+            max_client_wait: max_client_wait.unwrap_or(MAX_WAIT),
             queue: Mutex::default(),
             pacer: quota.map(|quota| Mutex::new(QuotaPacer::new(quota))),
             tasks,
@@ -88,19 +107,28 @@ impl CpuFairQueue {
 
     /// Requests a permit for a request that has been received.
     pub(crate) fn permit(&self, tenant: &TenantId, work: Work) -> CpuPermit {
-        CpuPermit(self.enqueue(tenant, work, false))
+        let wait = |granted| Wait::Request(Box::pin(timeout(self.max_wait(work), granted)));
+        CpuPermit(self.enqueue(tenant, work, false).map(wait))
     }
 
     /// Requests a permit to read more of a connection; `None` if it is granted at once.
     fn permit_to_read(&self, tenant: &TenantId, work: Work, is_http2: bool) -> Option<CpuPermit> {
         let waiting = self.enqueue(tenant, work, is_http2);
-        waiting.map(|granted| CpuPermit(Some(granted)))
+        waiting.map(|granted| CpuPermit(Some(Wait::Connection(granted))))
     }
 
-    /// Returns the semaphore for work on threads for blocking tasks: as many at a time as there
-    /// are worker threads. Permits are granted only while one of its permits is free.
-    pub(crate) fn blocking_work(&self) -> Arc<Semaphore> {
-        Arc::clone(&self.0.blocking_work)
+    fn max_wait(&self, work: Work) -> Duration {
+        match work {
+            Work::Finish(_) => MAX_WAIT,
+            _ => self.0.max_client_wait,
+        }
+    }
+
+    /// Returns the semaphore for admitted work that does not keep a worker thread busy: it runs on a thread for blocking
+    /// tasks, or gives way to other tasks. There is a slot for each worker thread. Permits are granted only while one is
+    /// free, so that the backlog stays in this queue.
+    pub(crate) fn deferred_work(&self) -> Arc<Semaphore> {
+        Arc::clone(&self.0.deferred_work)
     }
 
     /// Adds a waiter to the queue; `None` if it need not wait.
@@ -122,6 +150,7 @@ impl CpuFairQueue {
             ticket,
             Waiter {
                 since,
+                max_wait: self.max_wait(work),
                 work,
                 saves_by_timeout,
                 grant,
@@ -144,11 +173,11 @@ impl CpuFairQueue {
             workers,
             start,
             saturation,
-            blocking_work,
+            deferred_work,
             ..
         } = &*self.0;
         let counts = || (0..workers.num_workers()).map(|n| workers.worker_park_unpark_count(n));
-        saturation.is_saturated(start.elapsed(), counts) || blocking_work.available_permits() == 0
+        saturation.is_saturated(start.elapsed(), counts) || deferred_work.available_permits() == 0
     }
 
     /// Grants permits one after the other, until the queue is empty.
@@ -161,8 +190,8 @@ impl CpuFairQueue {
                 // other task to run, and after it has polled for new input.
                 yield_now().await;
             }
-            // Blocking work uses the same CPUs. The semaphore is never closed.
-            let _ = self.0.blocking_work.acquire().await;
+            // Deferred work uses the same CPUs. The semaphore is never closed.
+            let _ = self.0.deferred_work.acquire().await;
             let last_round = last_decision.map(|decision| (decision, began.elapsed()));
             while let Some(pause) = self.pause_for_quota() {
                 sleep(pause).await;
@@ -212,10 +241,13 @@ impl Future for CpuPermit {
     type Output = Decision;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Decision> {
-        let Some(granted) = &mut self.0 else {
-            return Poll::Ready(Decision::Proceed);
+        let decision = match &mut self.0 {
+            None => return Poll::Ready(Decision::Proceed),
+            Some(Wait::Connection(granted)) => ready!(Pin::new(granted).poll(context)),
+            Some(Wait::Request(granted)) => {
+                ready!(granted.as_mut().poll(context)).unwrap_or(Ok(Decision::Reject))
+            }
         };
-        let decision = ready!(Pin::new(granted).poll(context));
         self.0 = None;
         // An error means that the runtime shuts down. Then there is nothing to wait for.
         Poll::Ready(decision.unwrap_or(Decision::Proceed))

@@ -161,6 +161,12 @@ impl MemoryBudget {
         Self::new(u64::MAX)
     }
 
+    /// Returns the slots for admitted work that gives way to other tasks, if there is a queue for CPU time. While all
+    /// are taken, heavy tenants wait in that queue.
+    pub fn deferred_work(&self) -> Option<Arc<Semaphore>> {
+        self.0.cpu_queue.as_ref().map(CpuFairQueue::deferred_work)
+    }
+
     fn capacity(&self) -> u64 {
         self.0.capacity.bytes() as u64
     }

@@ -1,5 +1,6 @@
 //! Starts the parts that all roles need: authentication, settings of tenants, the cluster and memory budgets.
 
+use distributor::ClusterPusher;
 use model::Clock;
 use node::ShutdownGroup;
 use node::cluster::Cluster;
@@ -99,6 +100,7 @@ impl<'a> Common<'a> {
             None
         };
         let memory = ProcessMemory::new(config.memory_limit);
+        let max_cpu_wait = cluster.is_some().then_some(ClusterPusher::MAX_CPU_WAIT);
         Ok(Self {
             config,
             metrics,
@@ -113,7 +115,7 @@ impl<'a> Common<'a> {
             forwarding: groups.forwarding.clone(),
             background: background.clone(),
             scheduler: memory.scheduler(metrics.jobs.clone()),
-            budget: memory.budget(tasks.clone()),
+            budget: memory.budget(tasks.clone(), max_cpu_wait),
             memory,
         })
     }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use generator::ActivityMemory;
 use lifecycle::TaskGroup;
@@ -60,12 +61,12 @@ impl ProcessMemory {
     }
 
     /// Creates the memory budget for requests in flight, with a fair queue for CPU time. `tasks`
-    /// runs the queue.
-    pub fn budget(&self, tasks: TaskGroup) -> MemoryBudget {
+    /// and `max_client_wait` are as in [`CpuFairQueue::new`].
+    pub fn budget(&self, tasks: TaskGroup, max_client_wait: Option<Duration>) -> MemoryBudget {
         let in_flight = |bytes: usize| MemoryThresholds::of(bytes as u64).in_flight as usize;
         MemoryBudget::with_cpu_queue(
             self.limit.map(in_flight),
-            CpuFairQueue::new(tasks, read_cpu_quota()),
+            CpuFairQueue::new(tasks, read_cpu_quota(), max_client_wait),
         )
     }
 

@@ -125,7 +125,7 @@ impl NodePushService {
             ownership: OwnershipCheck::new(&dependencies, now),
             late_pushes: LatePushDetector::new(now),
             stalls: StallDetector::new(now),
-            priority: PushPriority::new(),
+            priority: PushPriority::new(&dependencies.budget),
             contexts: Contexts::default(),
             unauthenticated: LogThrottle::new(Duration::from_secs(60)),
             dependencies,

@@ -159,16 +159,17 @@ async fn wait_for_cpu_does_not_count_against_the_read_timeout() {
     let tenant = TenantId::parse("acme").unwrap();
     let queue = saturated_queue();
     // The tenant has used its share, and the queue grants nothing while blocking work runs.
-    let blocking_work = queue.blocking_work().try_acquire_owned().unwrap();
+    let blocking_work = queue.deferred_work().try_acquire_owned().unwrap();
     queue.permit(&tenant, Work::Process(2 << 20)).await;
     let budget = MemoryBudget::with_cpu_queue(usize::MAX.into(), queue);
     let memory = RequestMemory::default();
     memory.reserve(&budget, &tenant, 100).unwrap();
     let (headers, body) = (headers(&["gzip"]), Body::from(gzip(b"spans")));
-    let read = read_held_body(&headers, body, 100, BODY_READ_TIMEOUT, &memory);
+    let read_timeout = Duration::from_millis(500);
+    let read = read_held_body(&headers, body, 100, read_timeout, &memory);
     let mut read = pin!(read);
 
-    let early = timeout(2 * BODY_READ_TIMEOUT, &mut read).await;
+    let early = timeout(2 * read_timeout, &mut read).await;
     assert!(early.is_err(), "{early:?}");
     drop(blocking_work);
     assert_eq!(read.await.unwrap(), "spans");

@@ -9,11 +9,11 @@
 //! <https://doi.org/10.1145/248156.248171>.
 
 use std::cmp::Reverse;
-use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use model::TenantId;
+use telemetry::Expected as _;
 use tokio::sync::oneshot;
 
 /// How many bytes a tenant may be ahead of the others without waiting: about one request of a
@@ -25,25 +25,17 @@ const FREE_LEAD: u64 = 1 << 20;
 /// before each grant the runtime polls for input.
 pub(crate) const PERMIT_BYTES: usize = 128 << 10;
 
-/// The waiting time at which a tenant's queue switches from FIFO to LIFO (adaptive LIFO): clients
-/// give up after some seconds, and otherwise all work would wait for so long that no client still
-/// needs the result.
-const FIFO_LIMIT: Duration = Duration::from_secs(1);
-
 /// Every Nth permit of a tenant goes to its lowest-priority work. Otherwise clients that always
 /// have requests in flight would starve a client that sends one at a time. With a shorter interval,
 /// requests are read only to be rejected, because there is no memory for them; rejecting one takes
 /// as long as reading it.
 const LOWEST_PRIORITY_INTERVAL: u64 = 32;
 
-/// The waiting time after which work is rejected, so that its client gets a response before its timeout.
-pub(super) const MAX_WAIT: Duration = Duration::from_secs(2);
-
 /// The time for rejecting unread requests over HTTP/2, relative to the time for accepted ones. A request must be read to be rejected, so
 /// clients that ignore the back-off could otherwise take all CPU time.
 const REJECTION_SHARE: f64 = 1.0 / 6.0;
 
-/// The number of waiters that are rejected together. They take about as long as one permit.
+/// The number of connections that are rejected together. They take about as long as one permit.
 const REJECTIONS_PER_PERMIT: u64 = 8;
 
 /// The most time for rejections that can be saved up, and that can be owed, in seconds.
@@ -56,6 +48,7 @@ pub(super) struct FairOrder {
     tenants: HashMap<TenantId, TenantUsage>,
     /// The start of the work that got the last permit, in bytes.
     virtual_time: u64,
+    /// One for each tenant with waiters.
     tickets: BinaryHeap<Reverse<Ticket>>,
     /// The number of the last ticket.
     last_ticket: u64,
@@ -76,11 +69,13 @@ pub(crate) enum Decision {
 struct TenantUsage {
     /// The end of its last work in virtual time, in bytes.
     end: u64,
+    /// The part of `end` that is for its waiters.
+    waiting_bytes: u64,
     /// Bytes of its last permit to read that are left for requests that have just been read.
     prepaid_bytes: u64,
     /// The number of permits that it got.
     permits: u64,
-    /// One waiter for each of its tickets, by priority; within a priority in order of arrival.
+    /// Its waiters by priority; within a priority in order of arrival.
     waiting: [VecDeque<Waiter>; 4],
     /// The connections that are read only to reject their requests, in order of arrival.
     discarding: VecDeque<Waiter>,
@@ -90,6 +85,8 @@ struct TenantUsage {
 #[derive(Debug)]
 pub(super) struct Waiter {
     pub(super) since: Instant,
+    /// The waiting time after which it is rejected.
+    pub(super) max_wait: Duration,
     pub(super) work: Work,
     /// Whether a timeout of its client saves work. Over HTTP/2, the client then cancels what it has not sent. Over
     /// HTTP/1, it opens another connection, which costs more than a rejection.
@@ -113,13 +110,24 @@ pub(crate) enum Work {
     Discard(u64),
 }
 
-/// The position of some work of a tenant in the queue, earliest start first. It does not say which
-/// work: that is decided when the permit is granted.
+/// The position of a tenant in the queue, earliest start first. It does not say for which work: that is decided when
+/// the permit is granted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket {
     start: u64,
     number: u64,
     tenant: TenantId,
+}
+
+impl Work {
+    fn bytes(self) -> u64 {
+        let (Self::Finish(bytes)
+        | Self::Process(bytes)
+        | Self::ReadRest(bytes)
+        | Self::ReadNext(bytes)
+        | Self::Discard(bytes)) = self;
+        bytes
+    }
 }
 
 impl FairOrder {
@@ -128,11 +136,7 @@ impl FairOrder {
     pub(super) fn admit(&mut self, tenant: &TenantId, work: Work) -> Option<Ticket> {
         let usage = self.tenants.entry(tenant.clone()).or_default();
         let start = usage.end.max(self.virtual_time);
-        let (Work::Finish(bytes)
-        | Work::Process(bytes)
-        | Work::ReadRest(bytes)
-        | Work::ReadNext(bytes)
-        | Work::Discard(bytes)) = work;
+        let bytes = work.bytes();
         usage.end = start + bytes;
         // The tenant has just waited to read these bytes, and they are still in the CPU's caches.
         if usage.prepaid_bytes > 0 && matches!(work, Work::Finish(_) | Work::Process(_)) {
@@ -150,6 +154,10 @@ impl FairOrder {
     /// Adds a waiter with its ticket.
     pub(super) fn wait(&mut self, ticket: Ticket, waiter: Waiter) {
         let usage = self.tenants.entry(ticket.tenant.clone()).or_default();
+        if !usage.has_waiters() {
+            self.tickets.push(Reverse(ticket));
+        }
+        usage.waiting_bytes += waiter.work.bytes();
         let [finish, process, read_rest, read_next] = &mut usage.waiting;
         let line = match waiter.work {
             Work::Finish(_) => finish,
@@ -159,7 +167,6 @@ impl FairOrder {
             Work::Discard(_) => &mut usage.discarding,
         };
         line.push_back(waiter);
-        self.tickets.push(Reverse(ticket));
     }
 
     /// Records how long the work of the last waiters took.
@@ -178,34 +185,51 @@ impl FairOrder {
     pub(super) fn next(&mut self, now: Instant) -> Option<(Decision, Vec<Waiter>)> {
         let (mut next, mut bytes, mut decision) = (Vec::new(), 0, None);
         while bytes < PERMIT_BYTES as u64
-            && let Some(first) = self.tickets.peek_mut()
+            && let Some(Reverse(ticket)) = self.tickets.pop()
         {
-            let usage = self.tenants.entry(first.0.tenant.clone()).or_default();
+            let usage = self.tenants.entry(ticket.tenant.clone()).or_default();
             usage.remove_dropped();
+            if !usage.has_waiters() {
+                continue;
+            }
             let to_reject = usage.waiter_to_reject(self.rejection_credit > 0.0, now);
             let own = match to_reject {
                 Some(_) => Decision::Reject,
                 None => Decision::Proceed,
             };
             if decision.is_some_and(|decision| decision != own) {
+                self.tickets.push(Reverse(ticket));
                 break;
             }
-            self.virtual_time = PeekMut::pop(first).0.start;
+            self.virtual_time = ticket.start;
             let waiter = match to_reject {
                 Some((line, position)) => line.remove(position),
                 None => usage.next(now),
             };
-            let Some(waiter) = waiter else {
+            let Some(waiter) = waiter.expected() else {
                 continue;
             };
+            usage.waiting_bytes -= waiter.work.bytes();
             bytes += match (own, waiter.work) {
-                (Decision::Reject, _) => PERMIT_BYTES as u64 / REJECTIONS_PER_PERMIT,
+                (Decision::Reject, work) => {
+                    // At the full price, a tenant's requests would be rejected only as fast as others are processed.
+                    usage.end -= work.bytes() - work.bytes() / REJECTIONS_PER_PERMIT;
+                    PERMIT_BYTES as u64 / REJECTIONS_PER_PERMIT
+                }
                 (Decision::Proceed, Work::Finish(bytes) | Work::Process(bytes)) => bytes,
                 (Decision::Proceed, Work::ReadRest(_) | Work::ReadNext(_) | Work::Discard(_)) => {
                     usage.prepaid_bytes = PERMIT_BYTES as u64;
                     PERMIT_BYTES as u64
                 }
             };
+            if usage.has_waiters() {
+                self.last_ticket += 1;
+                self.tickets.push(Reverse(Ticket {
+                    start: usage.end - usage.waiting_bytes,
+                    number: self.last_ticket,
+                    tenant: ticket.tenant,
+                }));
+            }
             decision = Some(own);
             next.push(waiter);
         }
@@ -217,35 +241,38 @@ impl FairOrder {
 }
 
 impl TenantUsage {
-    /// Keeps waiters that were dropped from counting as the oldest or the newest.
+    fn has_waiters(&self) -> bool {
+        !(self.discarding.is_empty() && self.waiting.iter().all(VecDeque::is_empty))
+    }
+
+    /// Keeps waiters that were dropped from counting as the oldest or the newest. They cost their tenant nothing.
     fn remove_dropped(&mut self) {
         let is_dropped = |waiter: &mut Waiter| waiter.grant.is_closed();
         for line in self.waiting.iter_mut().chain([&mut self.discarding]) {
-            while line.pop_front_if(is_dropped).is_some() {}
-            while line.pop_back_if(is_dropped).is_some() {}
+            while let Some(waiter) =
+                (line.pop_front_if(is_dropped)).or_else(|| line.pop_back_if(is_dropped))
+            {
+                self.waiting_bytes -= waiter.work.bytes();
+                self.end -= waiter.work.bytes();
+            }
         }
     }
 
-    /// Returns the line and position of the waiter that the tenant's next permit rejects, if it rejects one: a waiter whose
-    /// rejection has begun, or else the oldest late one.
+    /// Returns the line and position of the connection that the tenant's next permit rejects, if it rejects one: one whose
+    /// rejection has begun, or else the oldest late one. Received requests need no permit to be rejected.
     fn waiter_to_reject(
         &mut self,
         has_credit: bool,
         now: Instant,
     ) -> Option<(&mut VecDeque<Waiter>, usize)> {
-        // Rejections over HTTP/1 have no limit, so they could delay accepted pushes until those are rejected, too.
-        let [finish, ..] = &self.waiting;
-        let is_urgent = |waiter: &Waiter| (FIFO_LIMIT..MAX_WAIT).contains(&(now - waiter.since));
-        if finish.front().is_some_and(is_urgent) {
-            return None;
-        }
         let is_affordable = |waiter: &Waiter| has_credit || !waiter.saves_by_timeout;
         let begun = self.discarding.iter().position(is_affordable);
         if begun.is_some() || self.waiting.iter().all(VecDeque::is_empty) {
             return Some((&mut self.discarding, begun.unwrap_or(0)));
         }
-        let due = self.waiting.iter_mut().filter_map(|line| {
-            let mut late = line.iter().take_while(|it| now - it.since >= MAX_WAIT);
+        let [_, _, connections @ ..] = &mut self.waiting;
+        let due = connections.iter_mut().filter_map(|line| {
+            let mut late = line.iter().take_while(|it| now - it.since >= it.max_wait);
             let position = late.position(is_affordable)?;
             Some((line, position))
         });
@@ -259,8 +286,8 @@ impl TenantUsage {
     /// their end before new ones. Otherwise they would fill the memory and then be rejected, which
     /// costs a third of the work.
     ///
-    /// Within a priority the oldest goes first, or the newest once the oldest has waited for
-    /// longer than [`FIFO_LIMIT`].
+    /// Within a priority the oldest goes first, or the newest once the oldest has used half of its time
+    /// (adaptive LIFO). Otherwise all work would wait for so long that no client still needs the result.
     fn next(&mut self, now: Instant) -> Option<Waiter> {
         self.permits += 1;
         let mut lines = self.waiting.iter_mut().filter(|line| !line.is_empty());
@@ -269,7 +296,8 @@ impl TenantUsage {
         } else {
             lines.next()
         }?;
-        if now - line.front()?.since >= FIFO_LIMIT {
+        let oldest = line.front()?;
+        if now - oldest.since >= oldest.max_wait / 2 {
             line.pop_back()
         } else {
             line.pop_front()

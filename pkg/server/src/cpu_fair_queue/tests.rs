@@ -18,7 +18,7 @@ const LONG: u64 = 2 << 20;
 
 /// A queue that always considers the CPUs saturated.
 pub(crate) fn saturated_queue() -> CpuFairQueue {
-    let queue = CpuFairQueue::new(TaskGroup::new(), None);
+    let queue = CpuFairQueue::new(TaskGroup::new(), None, None);
     queue.0.saturation.hold(true);
     queue
 }
@@ -187,7 +187,7 @@ async fn dropped_requests_delay_no_others() {
 
 #[tokio::test]
 async fn no_request_waits_while_a_worker_thread_is_idle() {
-    let queue = CpuFairQueue::new(TaskGroup::new(), None);
+    let queue = CpuFairQueue::new(TaskGroup::new(), None, None);
     let noisy = tenant("noisy");
     for _ in 0..10 {
         // The worker thread is idle until then.
@@ -281,20 +281,25 @@ async fn request_needs_one_permit() {
     assert!(unknown.wait_for_cpu().now_or_never().is_some());
 }
 
-#[tokio::test]
-async fn request_that_has_waited_for_too_long_is_rejected() {
-    let budget = MemoryBudget::with_cpu_queue(usize::MAX.into(), saturated_queue());
-    let requests = [(); 3].map(|()| {
+#[tokio::test(start_paused = true)]
+async fn requests_are_rejected_on_time_although_the_queue_stands_still() {
+    let max_client_wait = MAX_WAIT / 4;
+    let queue = CpuFairQueue::new(TaskGroup::new(), None, Some(max_client_wait));
+    let budget = MemoryBudget::with_cpu_queue(usize::MAX.into(), queue);
+    let _slot = budget.deferred_work().unwrap().try_acquire_owned().unwrap();
+    let [first, client, node] = [(); 3].map(|()| {
         let memory = RequestMemory::default();
         (memory.reserve(&budget, &tenant("noisy"), LONG as usize)).unwrap();
         memory
     });
-    let permits = requests.each_ref().map(RequestMemory::wait_for_cpu);
-    // The only thread is busy.
-    std::thread::sleep(start_time_fairness::MAX_WAIT);
-    let want = [Ok(()), Err(Overloaded::OutOfCpu), Err(Overloaded::OutOfCpu)];
-    assert_eq!(join_all(permits).await, want);
-    assert_eq!(requests[1].rejection(), Some(Overloaded::OutOfCpu));
+    node.mark_from_node();
+    assert_eq!(first.wait_for_cpu().await, Ok(()));
+    for (request, wait) in [(client, max_client_wait), (node, MAX_WAIT)] {
+        let began = tokio::time::Instant::now();
+        assert_eq!(request.wait_for_cpu().await, Err(Overloaded::OutOfCpu));
+        assert_eq!(began.elapsed(), wait);
+        assert_eq!(request.rejection(), Some(Overloaded::OutOfCpu));
+    }
 }
 
 #[tokio::test]

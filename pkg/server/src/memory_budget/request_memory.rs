@@ -170,7 +170,7 @@ impl RequestMemory {
             .get()
             .and_then(MemoryReservation::cpu_queue);
         let slot = match cpu_queue {
-            Some(queue) => queue.blocking_work().acquire_owned().await.ok().expected(),
+            Some(queue) => queue.deferred_work().acquire_owned().await.ok().expected(),
             None => None,
         };
         let held = (self.clone(), slot);

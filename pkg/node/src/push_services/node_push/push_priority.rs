@@ -3,23 +3,25 @@
 //! The runtime looks for timers and new input only after dozens of tasks. If these are all pushes, heartbeats are late by
 //! seconds. The fair queue does not prevent that, because distributors keep the backlog of a tenant below its free lead.
 
+use std::sync::Arc;
+
 use generator::Generator;
-use tokio::runtime::Handle;
+use server::MemoryBudget;
 use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 
 /// The length in bytes from which a message waits. For a shorter one, waiting would cost more than its spans.
 const LONG_PUSH_BYTES: usize = 8 << 10;
 
-/// Has one permit for each worker thread.
+/// Shares its slots with the fair queue. No congestion window limits the pushes of a distributor in this process, so that
+/// queue must stop admitting requests while pushes wait here.
 #[derive(Debug)]
-pub(super) struct PushPriority(Semaphore);
+pub(super) struct PushPriority(Arc<Semaphore>);
 
 impl PushPriority {
-    pub(super) fn new() -> Self {
-        Self(Semaphore::new(
-            Handle::try_current().map_or(1, |it| it.metrics().num_workers()),
-        ))
+    pub(super) fn new(budget: &MemoryBudget) -> Self {
+        let slots = budget.deferred_work();
+        Self(slots.unwrap_or_else(|| Arc::new(Semaphore::new(1))))
     }
 
     /// Waits until a message of this length may be applied. Cancel-safe.

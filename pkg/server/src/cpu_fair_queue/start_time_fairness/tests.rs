@@ -1,6 +1,10 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::cpu_fair_queue::MAX_WAIT;
+
+const FIFO_LIMIT: Duration = MAX_WAIT.checked_div(2).unwrap();
+const MAX_WAIT_TURNS: u32 = 20;
 
 /// The waiting work of one tenant that has used its free lead.
 struct Line {
@@ -33,6 +37,7 @@ impl Line {
             ticket,
             Waiter {
                 since,
+                max_wait: MAX_WAIT,
                 work,
                 saves_by_timeout: self.saves_by_timeout,
                 grant,
@@ -105,7 +110,7 @@ fn new_requests_are_read_although_others_are_always_partly_received() {
 #[test]
 fn late_request_is_rejected_although_an_older_connection_lacks_the_time_for_that() {
     let now = Instant::now();
-    for work in [Work::Process(FREE_LEAD), Work::ReadNext(FREE_LEAD)] {
+    for work in [Work::ReadRest(FREE_LEAD), Work::ReadNext(FREE_LEAD)] {
         let mut line = Line::of(&[now - 2 * MAX_WAIT]);
         line.saves_by_timeout = false;
         line.add(now - MAX_WAIT, work);
@@ -117,17 +122,52 @@ fn late_request_is_rejected_although_an_older_connection_lacks_the_time_for_that
     }
 }
 
-#[test]
-fn rejections_do_not_make_the_push_of_a_distributor_late() {
-    let (now, push) = (Instant::now(), Work::Finish(FREE_LEAD));
-    let mut line = Line::of(&[]);
-    line.saves_by_timeout = false;
-    line.add(now - MAX_WAIT, Work::ReadNext(FREE_LEAD));
-    line.add(now - FIFO_LIMIT, push);
-
-    let (decision, waiters) = line.order.next(now).unwrap();
-    assert_eq!((decision, waiters[0].work), (Decision::Proceed, push));
-    assert_eq!(line.order.next(now).unwrap().0, Decision::Reject);
+/// Returns how many requests of each tenant are served in 2,000 turns, and the longest wait in turns.
+///
+/// In each turn, one request is served, and each tenant sends `rates` of them. `work` says how they wait.
+fn serve_unequal_tenants(rates: &[u64], work: fn(u64) -> Work) -> (Vec<u64>, u32) {
+    let (mut order, mut waiting) = (FairOrder::default(), Vec::new());
+    let (mut served, mut longest_wait) = (vec![0; rates.len()], 0);
+    let (begin, work) = (Instant::now(), work(FREE_LEAD));
+    let turn_time = MAX_WAIT / MAX_WAIT_TURNS;
+    for turn in 0..2_000 {
+        let now = begin + turn_time * turn;
+        for (number, rate) in rates.iter().enumerate() {
+            let tenant = TenantId::parse(&format!("tenant-{number}")).unwrap();
+            for _ in 0..*rate {
+                let Some(ticket) = order.admit(&tenant, work) else {
+                    continue;
+                };
+                let (grant, granted) = oneshot::channel();
+                let waiter = Waiter {
+                    since: now,
+                    max_wait: MAX_WAIT,
+                    work,
+                    saves_by_timeout: false,
+                    grant,
+                };
+                order.wait(ticket, waiter);
+                waiting.push((number, turn, granted));
+            }
+        }
+        while let Some((decision, waiters)) = order.next(now) {
+            for waiter in waiters {
+                waiter.grant.send(decision).unwrap();
+            }
+            if decision == Decision::Proceed {
+                break;
+            }
+        }
+        assert!(order.tickets.len() <= rates.len());
+        waiting.retain_mut(|(number, since, granted)| {
+            longest_wait = longest_wait.max(turn - *since);
+            let decision = granted.try_recv().ok();
+            served[*number] += u64::from(decision == Some(Decision::Proceed));
+            let has_timed_out = matches!(work, Work::Process(_)) && turn - *since >= MAX_WAIT_TURNS;
+            decision.is_none() && !has_timed_out
+        });
+    }
+    (served, longest_wait)
 }
 
 /// The goodput and the waiting times in a simulated overload.
@@ -157,6 +197,7 @@ fn simulate_overload(tenants: usize, load: f64, service: Duration, cost: f64) ->
                     ticket,
                     Waiter {
                         since,
+                        max_wait: MAX_WAIT,
                         work,
                         saves_by_timeout: true,
                         grant,
@@ -194,6 +235,21 @@ fn simulate_overload(tenants: usize, load: f64, service: Duration, cost: f64) ->
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn forall_overloads_tenants_get_equal_shares_however_many_requests_time_out(
+        rates in prop::collection::vec(1_u64..8, 2..5),
+    ) {
+        let (served, _) = serve_unequal_tenants(&rates, Work::Process);
+        let share = 2_000 / rates.len() as u64;
+        prop_assert!(served.iter().all(|it| it.abs_diff(share) <= 2), "{served:?}");
+    }
+
+    #[test]
+    fn forall_overloads_rejections_of_one_tenant_keep_up_beside_another(rate in 2_u64..6) {
+        let (served, longest_wait) = serve_unequal_tenants(&[rate, 1], Work::ReadNext);
+        prop_assert!(served[0] > 0 && longest_wait < 2 * MAX_WAIT_TURNS, "{served:?} {longest_wait}");
+    }
 
     #[test]
     fn forall_overloads_cheap_rejections_come_before_the_timeout_of_clients(
