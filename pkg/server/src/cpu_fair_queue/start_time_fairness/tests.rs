@@ -134,7 +134,8 @@ fn serve_unequal_tenants(rates: &[u64], work: fn(u64) -> Work) -> (Vec<u64>, u32
         let now = begin + turn_time * turn;
         for (number, rate) in rates.iter().enumerate() {
             let tenant = TenantId::parse(&format!("tenant-{number}")).unwrap();
-            for _ in 0..*rate {
+            // A first burst uses up the free lead. Without it, single requests would never wait.
+            for _ in 0..rate + if turn == 0 { 2 } else { 0 } {
                 let Some(ticket) = order.admit(&tenant, work) else {
                     continue;
                 };
