@@ -7,17 +7,26 @@
 
 use bytes::Bytes;
 use encoding::{put_varint, varint_length};
+use parking_lot::Mutex;
 use snap::raw::{Encoder, max_compress_len};
 use telemetry::Expected as _;
 
 /// The uncompressed size of a block in bytes, as `snap` uses it.
 const BLOCK: usize = 1 << 16;
 
-/// Compresses one message after the other, and reuses its buffers.
-///
+/// The most messages whose buffers are kept for reuse.
+const MAX_SPARE: usize = 4;
+
+/// Empty messages. Their buffers are much larger than the request of a small tenant, so all tenants share them.
+static SPARE: Mutex<Vec<Message>> = Mutex::new(Vec::new());
+
+/// Compresses one message after the other. It has no buffers between messages.
+#[derive(Debug, Default)]
+pub(crate) struct Compressor(Option<Message>);
+
 /// A message has two parts that are written side by side. The head comes first in the result.
 #[derive(Debug)]
-pub(crate) struct Compressor {
+struct Message {
     head: Part,
     body: Part,
     /// A buffer for one compressed block.
@@ -36,7 +45,7 @@ struct Part {
     compressed: usize,
 }
 
-impl Default for Compressor {
+impl Default for Message {
     fn default() -> Self {
         Self {
             head: Part::default(),
@@ -50,41 +59,61 @@ impl Default for Compressor {
 impl Compressor {
     /// Returns the uncompressed size of the current message in bytes.
     pub(crate) fn len(&self) -> usize {
-        self.head.len() + self.body.len()
+        self.0
+            .as_ref()
+            .map_or(0, |it| it.head.len() + it.body.len())
     }
 
     /// Returns the size in bytes of what is compressed so far. At most two blocks are not.
     pub(crate) fn compressed_len(&self) -> usize {
-        self.head.blocks.len() + self.body.blocks.len()
+        self.0.as_ref().map_or(0, Message::compressed_len)
     }
 
     /// Lets `write` append to the body. It must not change what is there.
     pub(crate) fn write(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        write(&mut self.body.raw);
-        self.body.compress_full(&mut self.encoder, &mut self.buffer);
+        self.write_both(|_, body| write(body));
     }
 
     /// Lets `write` append to the head, its first argument, and to the body.
     pub(crate) fn write_both(&mut self, write: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
-        write(&mut self.head.raw, &mut self.body.raw);
-        for part in [&mut self.head, &mut self.body] {
-            part.compress_full(&mut self.encoder, &mut self.buffer);
+        let message = self.0.get_or_insert_with(Message::spare);
+        write(&mut message.head.raw, &mut message.body.raw);
+        for part in [&mut message.head, &mut message.body] {
+            part.compress_full(&mut message.encoder, &mut message.buffer);
         }
     }
 
     /// Ends the message, and returns it in a buffer of exactly its size.
     pub(crate) fn finish(&mut self) -> Bytes {
         let length = self.len() as u64;
-        for part in [&mut self.head, &mut self.body] {
-            part.compress(part.raw.len(), &mut self.encoder, &mut self.buffer);
+        let mut message = self.0.take().unwrap_or_else(Message::spare);
+        for part in [&mut message.head, &mut message.body] {
+            part.compress(part.raw.len(), &mut message.encoder, &mut message.buffer);
         }
-        let mut message = Vec::with_capacity(varint_length(length) + self.compressed_len());
-        put_varint(&mut message, length);
-        for part in [&mut self.head, &mut self.body] {
-            message.append(&mut part.blocks);
+        let mut bytes = Vec::with_capacity(varint_length(length) + message.compressed_len());
+        put_varint(&mut bytes, length);
+        for part in [&mut message.head, &mut message.body] {
+            bytes.append(&mut part.blocks);
             part.compressed = 0;
+            part.raw.shrink_to(2 * BLOCK);
+            part.blocks.shrink_to(4 * BLOCK);
         }
-        message.into()
+        let mut spare = SPARE.lock();
+        if spare.len() < MAX_SPARE {
+            spare.push(message);
+        }
+        bytes.into()
+    }
+}
+
+impl Message {
+    #[cold]
+    fn spare() -> Self {
+        SPARE.lock().pop().unwrap_or_default()
+    }
+
+    fn compressed_len(&self) -> usize {
+        self.head.blocks.len() + self.body.blocks.len()
     }
 }
 
@@ -135,8 +164,11 @@ mod tests {
                     compressor.write(|raw| raw.extend_from_slice(piece));
                 }
                 assert_eq!(compressor.len(), length);
-                assert!(compressor.body.raw.len() < BLOCK);
+                assert!(compressor.0.iter().all(|it| it.body.raw.len() < BLOCK));
                 assert_eq!(compressor.finish(), want, "{length} by {piece}");
+                assert!(compressor.0.is_none());
+                // The bytes of an abandoned message must not reach the next one, which may be another tenant's.
+                Compressor::default().write(|raw| raw.extend_from_slice(b"abandoned"));
             }
         }
     }
@@ -153,7 +185,8 @@ mod tests {
                 to_head.extend_from_slice(head.as_bytes());
                 to_body.extend_from_slice(body.as_bytes());
             });
-            assert!(compressor.head.raw.len() < BLOCK && compressor.body.raw.len() < BLOCK);
+            let message = compressor.0.as_ref().unwrap();
+            assert!(message.head.raw.len() < BLOCK && message.body.raw.len() < BLOCK);
         }
         assert_eq!(compressor.len(), heads.len() + bodies.len());
         let message = compressor.finish();
