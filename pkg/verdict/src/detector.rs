@@ -44,7 +44,8 @@ const EXPIRY_SECONDS: f32 = 2.0;
 pub struct Detector {
     short: Level,
     long: Level,
-    tracks: BTreeMap<Source, Track>,
+    /// Boxed, because the nodes of a small B-tree are half empty.
+    tracks: BTreeMap<Source, Box<Track>>,
     /// The services whose failures keep returning, with the time of the last ones.
     relapsing: BTreeMap<String, i64>,
     /// The end of the last period, in milliseconds since the Unix epoch.
@@ -115,7 +116,7 @@ impl Detector {
             self.replace_problems(Vec::new());
             (self.short, self.long) = (Level::new(Scale::Short), Level::new(Scale::Long));
             self.relapsing.clear();
-            for history in self.tracks.values_mut().flat_map(Track::histories) {
+            for history in self.tracks.values_mut().flat_map(|it| it.histories()) {
                 (history.recent, history.tainted) = (Vec::new(), 0);
             }
         }
@@ -227,7 +228,8 @@ impl Detector {
         let tracks = self.tracks.iter().map(|(source, track)| {
             let recent = track.short.recent.capacity() + track.long.recent.capacity();
             // The nodes of a B-tree are about two thirds full.
-            size_of::<(Source, Track)>() * 3 / 2
+            size_of::<(Source, Box<Track>)>() * 3 / 2
+                + size_of::<Track>()
                 + source.service().len()
                 + source.detail().len()
                 + recent * size_of::<Counts>()

@@ -43,7 +43,7 @@ const OUTAGE_PATIENCE_MS: i64 = 7 * 24 * HOUR_MS;
 /// Everything that the verdict depends on.
 #[derive(Debug)]
 pub(crate) struct Input<'a> {
-    pub(crate) tracks: &'a BTreeMap<Source, Track>,
+    pub(crate) tracks: &'a BTreeMap<Source, Box<Track>>,
     /// The intervals of the scale that is judged.
     pub(crate) timeline: &'a Timeline,
     pub(crate) windows: &'a Windows,
@@ -272,16 +272,17 @@ fn origins(graph: &Graph<'_>, input: &Input<'_>) -> (State, Vec<Candidate>) {
         problems.any(|it| it.service == name || it.affected.iter().any(|it| it == name))
             && (suspect.is_origin || !impact::is_felt(suspect, graph, input))
     };
-    let state = if input.windows.earlier.is_empty() || !input.tracks.values().any(has_learned) {
-        State::Learning
-    } else if candidates.iter().all(|it| it.finding.is_notice)
-        && failing.iter().chain(&slow).all(is_listed)
-        && !silence::may_begin(graph, input)
-    {
-        State::Ok
-    } else {
-        State::Unclear
-    };
+    let state =
+        if input.windows.earlier.is_empty() || !input.tracks.values().any(|it| has_learned(it)) {
+            State::Learning
+        } else if candidates.iter().all(|it| it.finding.is_notice)
+            && failing.iter().chain(&slow).all(is_listed)
+            && !silence::may_begin(graph, input)
+        {
+            State::Ok
+        } else {
+            State::Unclear
+        };
     (state, candidates)
 }
 
@@ -293,13 +294,13 @@ fn has_too_few_requests(graph: &Graph<'_>, input: &Input<'_>) -> bool {
         let own = node.requests.iter().chain(&node.handled);
         own.chain(&node.incoming)
     });
-    let fails = |(source, track): (&Source, &Track)| {
+    let fails = |source: &Source, track: &Track| {
         matches!(source, Source::Requests { .. })
             && track.may_be_failing()
             && track.short.sum(&input.windows.now).requests < MIN_REQUESTS * input.weight
             && input.known(source.service()).is_none()
     };
-    signals.all(is_rare) || input.tracks.iter().any(fails)
+    signals.all(is_rare) || input.tracks.iter().any(|(source, it)| fails(source, it))
 }
 
 /// Merges the findings of several databases on one server, because they are one incident.

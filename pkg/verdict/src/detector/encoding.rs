@@ -92,7 +92,7 @@ impl Detector {
         };
         detector.short.timeline = timeline(fields, Scale::Short)?;
         detector.tracks = list(fields, |fields| {
-            let (source, mut track) = (source(fields)?, Track::default());
+            let (source, mut track) = (source(fields)?, Box::<Track>::default());
             track.short = history(fields)?;
             Ok((source, track))
         })?;

@@ -83,7 +83,7 @@ pub(super) struct Signal<'a> {
     minute_intervals: usize,
     weight: f32,
     /// All sources of the tenant.
-    tracks: &'a BTreeMap<Source, Track>,
+    tracks: &'a BTreeMap<Source, Box<Track>>,
     /// Whether its service was listed in the previous verdict.
     is_known: bool,
 }
