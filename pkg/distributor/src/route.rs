@@ -112,7 +112,7 @@ struct PushContext<'a> {
 }
 
 impl ClusterPusher {
-    /// The longest wait of a request for one CPU permit. Together with the calls, it stays below a Collector's timeout.
+    /// The longest wait of a request for one CPU permit. One such wait and the calls fit into a Collector's timeout.
     pub const MAX_CPU_WAIT: Duration = Duration::from_millis(700);
 
     /// Makes a pusher for a ring.
