@@ -23,7 +23,7 @@ const BLOCK_SLOTS: usize = 64;
 /// The number of slots for which a table allocates memory at first.
 const FIRST_SLOTS: usize = 4;
 
-/// The number of slots up to which rows take no spare memory. Then the first block grows by quarters.
+/// The number of slots up to which rows take no spare memory. It is a power of two, so that doubling fills a block.
 const FEW_SLOTS: usize = 16;
 
 /// The slots of one table.
@@ -261,8 +261,6 @@ impl Slots {
             Some(rows) => {
                 if number < FEW_SLOTS {
                     rows.reserve_exact(self.width);
-                } else if number < BLOCK_SLOTS && rows.len() == rows.capacity() {
-                    rows.reserve_exact((number / 4).min(BLOCK_SLOTS - number) * self.width);
                 }
                 rows.resize(rows.len() + self.width, 0.0);
             }

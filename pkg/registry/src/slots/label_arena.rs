@@ -34,10 +34,6 @@ impl LabelArena {
     pub(crate) fn add(&mut self, labels: &[u8]) -> LabelRef {
         let start = match self.blocks.last_mut() {
             Some(block) if block.len() + labels.len() <= BLOCK => {
-                if block.capacity() < block.len() + labels.len() {
-                    // Doubling would waste kilobytes for each small tenant.
-                    block.reserve_exact((block.len() / 4).clamp(labels.len(), BLOCK - block.len()));
-                }
                 block.extend_from_slice(labels);
                 block.len() - labels.len()
             }
