@@ -28,7 +28,6 @@ use crate::merge::Part;
 use crate::output::Yaml;
 pub use crate::report::{Note, Outcome, Report};
 use crate::setting::Dollars;
-pub use crate::tempo::kafka::INGEST_KAFKA_KEYS;
 
 /// Maximum size of a file, in bytes. A Kubernetes ConfigMap holds 1 MiB.
 const MAX_FILE_BYTES: usize = 2 << 20;

@@ -60,7 +60,7 @@ pub(crate) fn convert(input: &Input<'_>, check: Check<'_>) -> Result<(Yaml, Repo
     }
     let mut root = settings::read_str(input.name, &text).map_err(ConvertError::Yaml)?;
     if let Some(defaults) = root.get_path_mut(&["overrides", "defaults"]) {
-        overrides::tenant_config::layout::fill_blank_blocks(defaults);
+        tenant_config::layout::fill_blank_blocks(defaults);
     }
     let findings = check(input.name, &text);
     if findings

@@ -78,9 +78,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<String> {
     };
     let invalid = |error: StartError| anyhow!("{}", error.report());
     let loaded = loaded.map_err(invalid)?;
-    let config = loaded
-        .overrides
-        .tenant_config(&args.tenant, own_settings.as_deref());
+    let config =
+        overrides::inspect_tenant(&loaded.overrides, &args.tenant, own_settings.as_deref());
     let question = ExplainRequest {
         config: config.map_err(StartError::Config).map_err(invalid)?,
         instance_label: loaded.config.instance_id().into(),

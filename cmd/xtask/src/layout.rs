@@ -1,5 +1,5 @@
 //! Checks the layout rules of CONTRIBUTING.md: dependencies between crates and between the modules of
-//! `generator`, and the length and location of files.
+//! `generator` and `overrides`, and the length and location of files.
 
 use std::fmt;
 use std::path::Path;

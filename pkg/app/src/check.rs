@@ -134,7 +134,7 @@ pub(crate) fn examine(draft: Draft, purpose: Purpose) -> Report {
             None => Problem::new("authentication.file", problem.message).at(named_at.clone()),
         }));
     }
-    match overrides.map(|overrides| (overrides.inspect(), overrides)) {
+    match overrides.map(|sources| (overrides::inspect(&sources), sources)) {
         Some((Ok(inspected), _)) => {
             warnings.extend(inspected.warnings);
             // An invalid entry of one tenant does not prevent a start.
@@ -175,7 +175,7 @@ fn runtime_file_problems(root: &Node, config: &AppConfig, is_expanded: bool) -> 
         overrides.remove("defaults");
     }
     let sources = config.overrides_sources(&root, is_expanded);
-    let inspected = sources.and_then(|sources| sources.inspect());
+    let inspected = sources.and_then(|sources| overrides::inspect(&sources));
     inspected.map_or_else(|problems| problems, |inspected| inspected.entry_problems)
 }
 

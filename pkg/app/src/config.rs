@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use block_storage::BlockStorageConfig;
 use distributor::DistributorConfig;
+use document_store::config::Backend;
 pub use http_api::ui_config::UiConfig;
 use node::GeneratorConfig;
 use node_client::MetricsGeneratorClientConfig;
-use overrides::user_configurable::store_config::Backend;
 use overrides::{Compatibility, OverridesConfig};
 pub use query_api::config::QueryFrontendConfig;
 use ring::config::MemberlistConfig;

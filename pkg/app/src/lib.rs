@@ -21,5 +21,5 @@ pub use check::{Report, check, check_text};
 pub use component_metrics::metric_descriptions;
 pub use config::{FlagSetting, Options, Target};
 pub use error::StartError;
-pub use overrides::tenant_config::layout::fill_blank_blocks;
 pub use run::{Exit, Shown, load, print_config, run, verify};
+pub use tenant_config::layout::fill_blank_blocks;

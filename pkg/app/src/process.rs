@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use block_storage::BlockStorage;
 use deletion::TenantDeletionService;
+use document_store::config::StoreConfig;
 use node::readiness::{Readiness, Stage};
-use overrides::user_configurable::store_config::StoreConfig;
 
 use self::data_dir::DataDir;
 use crate::listeners::ports::OpenListener;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use overrides::user_configurable::store_config::{AzureConfig, Backend, GcsConfig, S3Config};
+use document_store::config::{AzureConfig, Backend, GcsConfig, S3Config};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use settings::Problem;

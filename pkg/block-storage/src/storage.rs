@@ -5,13 +5,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use document_store::bucket_clients;
+use document_store::config::Backend;
 use lifecycle::{Shutdown, TaskGroup};
 use model::{Clock, TenantId};
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use overrides::user_configurable::store_config::Backend;
-use overrides::{Overrides, bucket_clients};
+use overrides::Overrides;
 use parking_lot::Mutex;
 use ring::Ring;
 use scheduler::Scheduler;

@@ -7,8 +7,8 @@ mod activity;
 mod inspection;
 
 use model::TenantId;
-use overrides::TenantConfig;
 use registry::{Registry, TableId};
+use tenant_config::TenantConfig;
 
 pub use self::activity::{
     Activity, ActivityMemory, ActivityReport, Durations, EdgeActivity, EndpointActivity,

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use model::tenant_labels::EXPORTED;
 use model::{TenantId, TenantLabels};
 use overrides::TenantConfig;
-use overrides::tenant_config::remote_write::EndpointConfig;
-use overrides::tenant_config::remote_write::relabel::RelabelAction;
 use proto::cluster::TenantState;
 use registry::{Limits, SnapshotHeader};
 use remote_write::TenantDestinations;
+use tenant_config::remote_write::EndpointConfig;
+use tenant_config::remote_write::relabel::RelabelAction;
 
 use crate::time::CorrectedTime;
 

@@ -17,13 +17,13 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use model::tenant_labels::TARGET_LABEL;
 use model::{TenantId, TenantLabels};
 use overrides::HistogramMode;
-use overrides::tenant_config::remote_write::relabel::is_label_name;
 use scheduler::JobClass;
 use serde::Deserialize;
 use serde_json::json;
 use server::request_job::{respond_in_job, streamed};
 use server::{PeerAddress, Tenancy};
 use telemetry::Expected as _;
+use tenant_config::remote_write::relabel::is_label_name;
 
 use self::known_scrapers::{Client, Scrapers};
 

@@ -12,6 +12,7 @@ pub mod json;
 pub mod protobuf_reader;
 pub mod sanitize;
 mod schema;
+pub mod selection;
 pub mod split;
 pub mod truncate_attributes;
 pub mod undecodable_spans;

@@ -4,7 +4,10 @@
 
 use model::TenantId;
 use settings::Problems;
-use spanmill_overrides::{MAX_DOCUMENT_BYTES, OverridesConfig, OverridesSources, UserDocument};
+use spanmill_overrides::{
+    MAX_DOCUMENT_BYTES, OverridesConfig, OverridesSources, UserDocument, check_runtime_file,
+    inspect_tenant,
+};
 
 /// How an input was parsed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +44,7 @@ impl Sources {
     /// document. None may panic, and an accepted document must be accepted again.
     pub(crate) fn check(&self, bytes: &[u8]) -> Taken {
         let text = std::str::from_utf8(bytes).ok();
-        let check = |text| self.with_runtime_file.check_text(Some(text)).is_ok();
+        let check = |text| check_runtime_file(&self.with_runtime_file, Some(text)).is_ok();
         let request = UserDocument::from_request(bytes);
         if let Ok(document) = &request {
             let text = document.as_json().to_string();
@@ -61,9 +64,7 @@ impl Sources {
 
     /// Reads a stored document.
     fn tenant_config(&self, stored: &[u8]) -> Result<(), Problems> {
-        let config = self
-            .without
-            .tenant_config(&TenantId::single(), Some(stored));
+        let config = inspect_tenant(&self.without, &TenantId::single(), Some(stored));
         config.map(drop)
     }
 }

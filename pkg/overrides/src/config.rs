@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use document_store::config::UserConfigurableConfig;
 use schemars::JsonSchema;
 use serde::ser::Serializer;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use settings::{Problem, Secret};
+use tenant_config::overrides_document::OverridesDocument;
+use tenant_config::remote_write::allowed_addresses::AllowedAddresses;
 
 use crate::named_secrets::NamedSecret;
-use crate::overrides_document::OverridesDocument;
-use crate::tenant_config::remote_write::allowed_addresses::AllowedAddresses;
-use crate::user_configurable::store_config::UserConfigurableConfig;
+
+/// The default directory of the store, in the data directory.
+pub const OVERRIDES_DIR: &str = "overrides";
 
 /// Keys below `remote_write` whose values are safe to show. The values of all other keys are
 /// hidden, because `defaults` is shown as it was written.

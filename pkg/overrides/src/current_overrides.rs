@@ -15,21 +15,21 @@ use model::TenantId;
 use parking_lot::Mutex;
 use serde_json::Value;
 use settings::{Problem, Problems};
+use tenant_config::TenantConfig;
+use tenant_config::overrides_document::to_public_json;
 
-use crate::explanation::ExplainedSetting;
 use crate::last_valid::LastValid;
-use crate::layer::{self, Layer};
+use crate::layer::{self, Layer, unknown_forwarders};
 use crate::layer_sources::OverridesSources;
 use crate::layer_stack::{LayerName, sets};
 use crate::metrics::OverridesMetrics;
 use crate::named_secrets::NamedSecret;
 use crate::operator_layer::OperatorRules;
-use crate::overrides_document::to_public_json;
 use crate::reload_status::{RejectedSetting, Reload};
 use crate::runtime_file::EMPTY_FILE;
-use crate::setting_warnings::{SettingWarning, Warnings};
-use crate::snapshot::{Snapshot, unknown_forwarders};
-use crate::tenant_config::TenantConfig;
+use crate::snapshot::Snapshot;
+use crate::snapshot::explanation::ExplainedSetting;
+use crate::snapshot::setting_warnings::{SettingWarning, Warnings};
 
 /// The current settings of all tenants. Clones share them and are cheap.
 #[derive(Clone, Debug)]
@@ -333,7 +333,7 @@ impl Reloader {
             incomplete => incomplete.map(|(saved, _)| saved),
         };
         let text = reloader.sources.read()?;
-        let snapshot = reloader.sources.resolve(text.as_deref(), before.as_ref())?;
+        let snapshot = Snapshot::from_text(&reloader.sources, text.as_deref(), before.as_ref())?;
         reloader.last_read = LastRead::Valid(text);
         reloader.apply(snapshot);
         if reloader.sources.runtime_file.is_some() {
@@ -398,7 +398,7 @@ impl Reloader {
             if is_empty && (has_plans || has_entries) {
                 return Err(Problem::new("", EMPTY_FILE).into());
             }
-            let snapshot = self.sources.resolve(text.as_deref(), Some(&before))?;
+            let snapshot = Snapshot::from_text(&self.sources, text.as_deref(), Some(&before))?;
             Ok(Some((text, snapshot)))
         });
         match result {

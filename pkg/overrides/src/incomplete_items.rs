@@ -5,10 +5,10 @@
 //! warning: docs/internals/adr/0071-incomplete-items.md.
 
 use settings::{Node, Problem};
+use tenant_config::layout::accepts_null;
+use tenant_config::remote_write::relabel::RelabelAction;
 
-use crate::layer::keys;
-use crate::tenant_config::layout::accepts_null;
-use crate::tenant_config::remote_write::relabel::RelabelAction;
+use crate::key_paths::keys;
 
 const GENERATOR: &str = "metrics_generator";
 

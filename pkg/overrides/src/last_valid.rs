@@ -18,9 +18,8 @@ use tempfile::NamedTempFile;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::NOT_SECRET;
-use crate::layer::Layer;
+use crate::layer::{ALL_TENANTS, Layer, SavedEntry};
 use crate::layer_sources::OverridesSources;
-use crate::runtime_file::ALL_TENANTS;
 use crate::snapshot::Snapshot;
 
 const FILE: &str = "last-valid-overrides.json";
@@ -49,29 +48,6 @@ struct SavedPlan {
     removed: bool,
 }
 
-/// A serialized entry or plan.
-#[derive(Debug)]
-pub(crate) struct SavedEntry {
-    json: Box<RawValue>,
-    lacks_destinations: bool,
-}
-
-impl SavedEntry {
-    fn of<'a>(layer: &'a Layer, sources: &OverridesSources) -> &'a Self {
-        layer.saved.get_or_init(|| {
-            let mut entry = layer.node().to_json();
-            // An unquoted name such as 1.10 is a number in JSON.
-            if let Some(plan) = entry.get_mut("plan") {
-                *plan = layer.plan.clone().into();
-            }
-            Self {
-                lacks_destinations: !sources.saves_secrets && remove_secrets(&mut entry),
-                json: to_raw_value(&entry).unwrap_or_default(),
-            }
-        })
-    }
-}
-
 impl LastValid {
     /// Returns the entries and plans that are in force.
     pub(crate) fn of(snapshot: &Snapshot, sources: &OverridesSources) -> Self {
@@ -85,14 +61,14 @@ impl LastValid {
         let shared = layers.all_tenants.iter().map(|layer| (ALL_TENANTS, layer));
         let own = layers.by_tenant.iter();
         for (name, layer) in shared.chain(own.map(|(tenant, layer)| (tenant.as_str(), layer))) {
-            let entry = SavedEntry::of(layer, sources);
+            let entry = saved_entry(layer, sources);
             if entry.lacks_destinations {
                 saved.unknown_destinations.push(name.to_owned());
             }
             saved.overrides.insert(name.to_owned(), entry.json.clone());
         }
         for (name, layer) in &layers.plans {
-            let entry = SavedEntry::of(layer, sources);
+            let entry = saved_entry(layer, sources);
             let plan = SavedPlan {
                 settings: entry.json.clone(),
                 unknown_destinations: entry.lacks_destinations || layer.lacks_destinations,
@@ -209,4 +185,19 @@ fn is_public(key: &str, value: &Value) -> bool {
         (_, Value::Array(items)) => items.iter().all(|item| is_public(key, item)),
         _ => true,
     }
+}
+
+/// Returns a layer as it is saved.
+fn saved_entry<'a>(layer: &'a Layer, sources: &OverridesSources) -> &'a SavedEntry {
+    layer.saved.get_or_init(|| {
+        let mut entry = layer.node().to_json();
+        // An unquoted name such as 1.10 is a number in JSON.
+        if let Some(plan) = entry.get_mut("plan") {
+            *plan = layer.plan.clone().into();
+        }
+        SavedEntry {
+            lacks_destinations: !sources.saves_secrets && remove_secrets(&mut entry),
+            json: to_raw_value(&entry).unwrap_or_default(),
+        }
+    })
 }

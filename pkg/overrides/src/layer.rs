@@ -4,22 +4,25 @@
 //! the result is decoded once into a [`TenantConfig`].
 
 use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
+use api::processors::Processors;
+use serde_json::value::RawValue;
 use settings::{Content, Entry, Node, Problem, Problems};
+use tenant_config::TenantConfig;
+use tenant_config::ignored_tempo_keys::IgnoredKey;
+use tenant_config::layout::{accepts_null, fill_blank_blocks};
+use tenant_config::overrides_document::OverridesDocument;
+use tenant_config::remote_write::Author;
+use tenant_config::validate_tenant::validate_tenant;
 use traceql::pattern::FilterPattern;
 
-use crate::ignored_tempo_keys::IgnoredKey;
-use crate::incomplete_items;
-use crate::last_valid::SavedEntry;
-use crate::overrides_document::OverridesDocument;
-use crate::runtime_file::ALL_TENANTS;
-use crate::tempo_flat_keys;
-use crate::tenant_config::TenantConfig;
-use crate::tenant_config::layout::{accepts_null, fill_blank_blocks};
-use crate::tenant_config::remote_write::Author;
-use crate::validate_tenant::validate_tenant;
-use api::processors::Processors;
+use crate::key_paths::keys;
+use crate::{incomplete_items, tempo_flat_keys};
+
+/// The entry that applies to all tenants.
+pub(crate) const ALL_TENANTS: &str = "*";
 
 /// Keys for which 0 or empty text means "not set in this layer", as in Tempo.
 const EMPTY_INHERITS: [&str; 17] = [
@@ -72,6 +75,13 @@ pub(crate) struct Layer {
     pub(crate) lacks_destinations: bool,
     /// The layer as it is saved. Later versions with the same content share it.
     pub(crate) saved: Arc<OnceLock<SavedEntry>>,
+}
+
+/// A serialized entry or plan.
+#[derive(Debug)]
+pub(crate) struct SavedEntry {
+    pub(crate) json: Box<RawValue>,
+    pub(crate) lacks_destinations: bool,
 }
 
 /// Path of a key that only the main configuration may set.
@@ -396,11 +406,6 @@ pub(crate) fn rename_aliases(node: &mut Node) {
     }
 }
 
-/// Splits a dotted path of this crate into its keys.
-pub(crate) fn keys(path: &str) -> Vec<&str> {
-    path.split('.').collect()
-}
-
 fn remove(node: &mut Node, path: &[&str]) {
     if let Some((last, above)) = path.split_last()
         && let Some(block) = node.get_path_mut(above)
@@ -418,6 +423,19 @@ fn is_empty(node: &Node) -> bool {
         }
         _ => false,
     }
+}
+
+/// Returns a problem for each forwarder name that is not configured.
+pub(crate) fn unknown_forwarders(
+    names: &[String],
+    known: &BTreeSet<String>,
+) -> impl Iterator<Item = Problem> {
+    let named = names.iter().enumerate();
+    let unknown = named.filter(|(_, name)| !known.contains(*name));
+    unknown.map(|(index, name)| {
+        let message = format!("there is no forwarder {name:?} in distributor.forwarders");
+        Problem::new(format!("forwarders[{index}]"), message)
+    })
 }
 
 #[cfg(test)]

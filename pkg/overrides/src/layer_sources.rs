@@ -6,24 +6,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::TenantId;
 use settings::expand_env::expand;
 use settings::{Node, Place, Problem, Problems};
+use tenant_config::layout::fill_blank_blocks;
+use tenant_config::remote_write::Author;
+use tenant_config::remote_write::allowed_addresses::AllowedAddresses;
 
 use crate::config::OverridesConfig;
-use crate::current_overrides::Overrides;
 use crate::layer::{Layer, path_in_process_block};
 use crate::likely_mistakes::in_layer_alone;
-use crate::metrics::OverridesMetrics;
 use crate::named_secrets::{NamedSecret, SecretValues};
 use crate::operator_layer::OperatorRules;
-use crate::snapshot::Snapshot;
 use crate::tempo_flat_keys;
-use crate::tenant_config::TenantConfig;
-use crate::tenant_config::layout::fill_blank_blocks;
-use crate::tenant_config::remote_write::Author;
-use crate::tenant_config::remote_write::allowed_addresses::AllowedAddresses;
-use crate::user_configurable::user_document::UserDocument;
 
 /// Path of the settings for all tenants.
 const DEFAULTS: &[&str] = &["overrides", "defaults"];
@@ -51,17 +45,6 @@ pub struct OverridesSources {
     pub(crate) saves_secrets: bool,
     /// Location of the setting that names the runtime file.
     named_at: Place,
-}
-
-/// The settings of all tenants, as a starting process would read them.
-#[derive(Debug)]
-pub struct InspectedOverrides {
-    /// The valid settings.
-    pub overrides: Overrides,
-    /// Warnings about settings without effect, for the log.
-    pub warnings: Vec<String>,
-    /// Problems of single entries in the runtime file.
-    pub entry_problems: Problems,
 }
 
 impl OverridesSources {
@@ -127,7 +110,7 @@ impl OverridesSources {
             .flat_map(|(layer, path)| layer.ignored().into_iter().map(|key| key.warning(path)))
     }
 
-    /// Returns those warnings of [`inspect`](Self::inspect) about the main file that need no other file.
+    /// Returns those warnings of [`inspect`](crate::inspect) about the main file that need no other file.
     pub fn warnings_without_files(&self) -> Vec<String> {
         let process = in_layer_alone(&self.process).into_iter();
         let process = process.map(|it| (path_in_process_block(&it.path), it));
@@ -176,37 +159,6 @@ impl OverridesSources {
         self.expand_env = expand;
     }
 
-    /// Merges the layers with the current runtime file.
-    ///
-    /// # Errors
-    ///
-    /// All problems of the file as a whole and of the settings for all tenants.
-    pub fn inspect(&self) -> Result<InspectedOverrides, Problems> {
-        self.inspect_text(self.read()?.as_deref())
-    }
-
-    /// Checks a new text for the runtime file, together with the other layers. Returns warnings.
-    /// `None` means that there is no runtime file.
-    ///
-    /// # Errors
-    ///
-    /// All problems of the text, including those of single entries.
-    pub fn check_text(&self, text: Option<&str>) -> Result<Vec<String>, Problems> {
-        let inspected = self.inspect_text(text)?;
-        inspected.entry_problems.or(inspected.warnings)
-    }
-
-    fn inspect_text(&self, text: Option<&str>) -> Result<InspectedOverrides, Problems> {
-        let snapshot = self.resolve(text, None)?;
-        let rules = self.operator_rules();
-        let warnings = snapshot.warnings.iter().cloned();
-        Ok(InspectedOverrides {
-            warnings: warnings.chain(rules.secrets.warnings()).collect(),
-            entry_problems: snapshot.rejections.entry_problems(),
-            overrides: Overrides::new(snapshot, rules, OverridesMetrics::default()),
-        })
-    }
-
     /// Returns the rules for documents of operators. Reads the files of secrets.
     pub(crate) fn operator_rules(&self) -> OperatorRules {
         OperatorRules {
@@ -217,29 +169,6 @@ impl OverridesSources {
             allowed_addresses: Arc::clone(&self.allowed_addresses),
             forwarders: Arc::clone(&self.forwarders),
         }
-    }
-
-    /// Returns the settings of a tenant, by the current runtime file and by `own_settings`: what
-    /// the tenant set itself, as JSON from `/api/overrides`.
-    ///
-    /// # Errors
-    ///
-    /// All problems of the file, including those of single entries, and of the tenant's own
-    /// settings.
-    pub fn tenant_config(
-        &self,
-        tenant: &TenantId,
-        own_settings: Option<&[u8]>,
-    ) -> Result<Arc<TenantConfig>, Problems> {
-        let mut snapshot = self.resolve(self.read()?.as_deref(), None)?;
-        if let Some(own) = own_settings
-            && let Some(document) = UserDocument::from_stored(own)?
-        {
-            let layer = Arc::new(document.layer()?);
-            snapshot.set_api_layer(tenant, Some(layer));
-        }
-        let config = Arc::clone(snapshot.for_tenant(tenant));
-        snapshot.rejections.entry_problems().or(config)
     }
 
     /// Reads the runtime file, if one is configured.
@@ -264,19 +193,5 @@ impl OverridesSources {
             None => Problem::new(RUNTIME_FILE, problem.message).at(self.named_at.clone()),
         }));
         problems
-    }
-
-    /// Resolves the settings of all tenants from the text of the runtime file. Invalid entries keep
-    /// their state in the snapshot `before`.
-    pub(crate) fn resolve(
-        &self,
-        text: Option<&str>,
-        before: Option<&Snapshot>,
-    ) -> Result<Snapshot, Problems> {
-        let node = match (text, &self.runtime_file) {
-            (Some(text), Some(path)) => Some(settings::read_str(path.display().to_string(), text)?),
-            _ => None,
-        };
-        Snapshot::resolve(self, node.as_ref(), before)
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use model::TenantId;
 use serde::Serialize;
-use serde_json::Value;
 use settings::{Entry, Node};
 
 use crate::layer::Layer;
@@ -171,22 +170,4 @@ pub(crate) fn deciding_entry<'a>(document: &'a Node, keys: &[&str]) -> Option<&'
         return deciding_entry(entry.value(), below);
     }
     Some(entry)
-}
-
-/// Calls `visit` with the path of each value that is not a mapping with keys.
-pub(crate) fn visit_leaves<'a>(
-    value: &'a Value,
-    keys: &mut Vec<&'a str>,
-    visit: &mut impl FnMut(&[&str], &Value),
-) {
-    match value {
-        Value::Object(entries) if !entries.is_empty() => {
-            for (key, value) in entries {
-                keys.push(key);
-                visit_leaves(value, keys, visit);
-                keys.pop();
-            }
-        }
-        value => visit(keys, value),
-    }
 }

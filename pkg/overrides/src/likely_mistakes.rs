@@ -18,14 +18,14 @@ use std::sync::LazyLock;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use settings::{Content, Node, Place, Problem, Problems};
+use tenant_config::TenantConfig;
+use tenant_config::overrides_document::OverridesDocument;
 
 use crate::duplicate_dimension_labels::duplicate_labels;
 use crate::incomplete_items;
-use crate::layer::{Layer, keys};
+use crate::key_paths::keys;
+use crate::layer::{ALL_TENANTS, Layer};
 use crate::layer_stack::deciding_entry;
-use crate::overrides_document::OverridesDocument;
-use crate::runtime_file::ALL_TENANTS;
-use crate::tenant_config::TenantConfig;
 
 const SPAN_METRICS: &str = "metrics_generator.processor.span_metrics";
 const SERVICE_GRAPHS: &str = "metrics_generator.processor.service_graphs";

@@ -3,9 +3,9 @@
 use prometheus_client::metrics::gauge::Gauge;
 use telemetry::{MetricsRegistry, StoreFailures, gauge_value};
 
+use crate::follower::metrics::UserConfigurableMetrics;
 use crate::reload_status::ReloadResult;
 use crate::snapshot::Snapshot;
-use crate::user_configurable::metrics::UserConfigurableMetrics;
 
 /// Metrics about overrides. Clones share the values and are cheap.
 #[derive(Clone, Debug, Default)]

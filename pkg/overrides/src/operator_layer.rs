@@ -7,15 +7,14 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use settings::{Entry, Node, Place, Problem, Problems, Source};
+use tenant_config::remote_write::Author;
+use tenant_config::remote_write::allowed_addresses::AllowedAddresses;
 
 use self::destination_rules::Substitution;
-use crate::layer::{Layer, RATE_STRATEGY};
-use crate::layer_stack::visit_leaves;
+use crate::key_paths::visit_leaves;
+use crate::layer::{Layer, RATE_STRATEGY, unknown_forwarders};
 use crate::named_secrets::SecretValues;
-use crate::snapshot::unknown_forwarders;
 use crate::tempo_flat_keys::take_flat_keys;
-use crate::tenant_config::remote_write::Author;
-use crate::tenant_config::remote_write::allowed_addresses::AllowedAddresses;
 
 /// The parts of the configuration that documents of operators depend on.
 #[derive(Clone, Debug, Default)]

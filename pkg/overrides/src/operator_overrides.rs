@@ -4,49 +4,36 @@
 //! writes it on the condition that no other writer was faster.
 
 mod account;
-mod account_notice;
-mod applied_accounts;
-mod applied_layer;
 mod proposal;
-mod record;
-pub(crate) mod record_store;
-mod timed_settings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 use api::overrides::{
     ChangeRequest, ChangeResponse, ChangedLayer, ExpiringSetting, HistoryResponse,
     OverridesResponse, RollbackRequest,
 };
+use document_store::config::UserConfigurableConfig;
+use document_store::{IfMatch, PATCH_ATTEMPTS, PutError, StoreError, back_off};
 use lifecycle::TaskGroup;
 use model::TenantId;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tenant_config::TenantConfig;
 use tokio::sync::oneshot;
 
-pub use self::account::{AccountChange, StoredToken};
-pub use self::applied_accounts::Accounts;
-use self::applied_layer::AppliedLayer;
+use self::proposal::Proposal;
+use crate::attribution::Attribution;
+use crate::current_overrides::Overrides;
+use crate::dependencies::StoredLayersDependencies;
+use crate::error::{UserOverridesError, invalid};
+use crate::follower::Follower;
+use crate::record::{self, Entry, Record, rfc3339};
+use crate::record_store::applied_layer::AppliedLayer;
+use crate::record_store::{Loaded, RecordStore};
+use crate::user_configurable::{Change, UserOverrides};
+use crate::write_locks::WriteLocks;
+
 pub use self::proposal::ProposedLayer;
-use self::proposal::{Proposal, invalid};
-use self::record::{Action, Entry, Record};
-use self::record_store::{Loaded, RecordStore, back_off};
-use crate::user_configurable::PATCH_ATTEMPTS;
-use crate::user_configurable::follower::Follower;
-use crate::user_configurable::store::PutError;
-use crate::user_configurable::write_locks::WriteLocks;
-use crate::{
-    Change, IfMatch, Overrides, StoreError, StoredLayersDependencies, TenantConfig,
-    UserConfigurableConfig, UserOverrides, UserOverridesError,
-};
-
-/// Maximum length of a comment in bytes.
-const MAX_COMMENT_BYTES: usize = 1_024;
-
-/// The last second that RFC 3339 can express, in milliseconds since the Unix epoch.
-const MAX_TIME_MS: i64 = 253_402_300_799_000;
 
 /// The settings that the operator changes. Clones share them and are cheap.
 #[derive(Clone, Debug)]
@@ -80,16 +67,6 @@ pub struct DryRun {
     pub layer: ProposedLayer,
     /// The settings that would be in force.
     pub config: Arc<TenantConfig>,
-}
-
-/// The author of a change and the reason, for the history.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Attribution {
-    credential: Option<String>,
-    comment: String,
-    /// The action for the entry of a tenant's own settings.
-    #[serde(skip)]
-    action: Action,
 }
 
 impl OperatorOverrides {
@@ -355,28 +332,6 @@ impl OperatorChange {
     }
 }
 
-impl Attribution {
-    /// Creates an attribution. `credential` is `None` without authentication.
-    ///
-    /// # Errors
-    ///
-    /// If the comment is too long or has control characters.
-    pub fn new(credential: Option<&str>, comment: &str) -> Result<Self, UserOverridesError> {
-        let comment = comment.trim();
-        if comment.len() > MAX_COMMENT_BYTES || comment.contains(char::is_control) {
-            let message = format!(
-                "must be one line of at most {MAX_COMMENT_BYTES} bytes, without control characters"
-            );
-            return Err(invalid("comment", message));
-        }
-        Ok(Self {
-            credential: credential.map(str::to_owned),
-            comment: comment.to_owned(),
-            action: Action::Change,
-        })
-    }
-}
-
 fn describe(tenant: &TenantId, record: &Record) -> OverridesResponse {
     let mut expiring = BTreeMap::new();
     for change in &record.settings.temporary {
@@ -396,11 +351,6 @@ fn describe(tenant: &TenantId, record: &Record) -> OverridesResponse {
             .map(|(path, expires_at)| ExpiringSetting { path, expires_at })
             .collect(),
     }
-}
-
-fn rfc3339(unix_ms: i64) -> String {
-    let since_epoch = Duration::from_millis(unix_ms.clamp(0, MAX_TIME_MS).unsigned_abs());
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + since_epoch).to_string()
 }
 
 #[cfg(test)]

@@ -8,18 +8,14 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use settings::{Entry, Node, Problem, Problems};
+use tenant_config::ignored_tempo_keys::IgnoredKeySummary;
+use tenant_config::overrides_document::OverridesDocument;
+use tenant_config::remote_write::Author;
 
-use crate::ignored_tempo_keys::IgnoredKeySummary;
-use crate::layer::{Layer, RATE_STRATEGY};
+use crate::layer::{ALL_TENANTS, Layer, RATE_STRATEGY, unknown_forwarders};
 use crate::layer_sources::OverridesSources;
 use crate::layer_stack::{LayerStack, Plans};
-use crate::overrides_document::OverridesDocument;
 use crate::reload_status::Rejections;
-use crate::snapshot::unknown_forwarders;
-use crate::tenant_config::remote_write::Author;
-
-/// The entry that applies to all tenants.
-pub(crate) const ALL_TENANTS: &str = "*";
 
 /// The problem of a file without any content.
 pub(crate) const EMPTY_FILE: &str =

@@ -1,22 +1,26 @@
 //! An immutable snapshot of the settings of all tenants.
 
+pub(crate) mod explanation;
+mod inherited_headers;
+mod rejected_settings;
+pub(crate) mod setting_warnings;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use model::TenantId;
 use serde_json::Value;
-use settings::{Node, Problem, Problems};
+use settings::{Node, Problems};
 use telemetry::Expected;
+use tenant_config::TenantConfig;
+use tenant_config::overrides_document::{OverridesDocument, to_public_json};
 
-use crate::inherited_headers;
-use crate::layer::{self, Layer};
+use self::setting_warnings::Warnings;
+use crate::layer::{self, Layer, unknown_forwarders};
 use crate::layer_sources::OverridesSources;
 use crate::layer_stack::{LayerName, LayerStack, NamedLayer};
-use crate::overrides_document::{OverridesDocument, to_public_json};
 use crate::reload_status::{Rejections, Reload};
 use crate::runtime_file::RuntimeFile;
-use crate::setting_warnings::Warnings;
-use crate::tenant_config::TenantConfig;
 
 /// Number of removed plans above which those without tenants are forgotten. Fewer are kept, because
 /// a stored document that this node has not read yet may select them.
@@ -48,6 +52,20 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
+    /// Resolves the settings of all tenants from the text of the runtime file. Invalid entries keep
+    /// their state in the snapshot `before`.
+    pub(crate) fn from_text(
+        sources: &OverridesSources,
+        text: Option<&str>,
+        before: Option<&Self>,
+    ) -> Result<Self, Problems> {
+        let node = match (text, &sources.runtime_file) {
+            (Some(text), Some(path)) => Some(settings::read_str(path.display().to_string(), text)?),
+            _ => None,
+        };
+        Self::resolve(sources, node.as_ref(), before)
+    }
+
     /// Resolves the settings of every tenant. A tenant with an invalid entry keeps its entry from
     /// the snapshot `before`, if it has one there. Only tenants with changed layers are merged again.
     ///
@@ -294,17 +312,4 @@ pub(crate) fn merged(layers: &[NamedLayer<'_>]) -> Result<OverridesDocument, Pro
     let headers = &mut document.metrics_generator.remote_write_headers;
     inherited_headers::remove_overridden(headers, layers);
     Ok(document)
-}
-
-/// Returns a problem for each forwarder name that is not configured.
-pub(crate) fn unknown_forwarders(
-    names: &[String],
-    known: &BTreeSet<String>,
-) -> impl Iterator<Item = Problem> {
-    let named = names.iter().enumerate();
-    let unknown = named.filter(|(_, name)| !known.contains(*name));
-    unknown.map(|(index, name)| {
-        let message = format!("there is no forwarder {name:?} in distributor.forwarders");
-        Problem::new(format!("forwarders[{index}]"), message)
-    })
 }

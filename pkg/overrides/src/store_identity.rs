@@ -6,13 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use document_store::{PutError, Store, StoreError};
 use model::TenantId;
 use parking_lot::Mutex;
 use telemetry::{StoreFailures, error_chain};
 use tokio::time::{Instant, sleep};
-
-use crate::StoreError;
-use crate::user_configurable::store::{PutError, Store};
 
 /// The name of the comparison among the operations that can fail.
 const OPERATION: &str = "share the store";
@@ -121,7 +119,7 @@ mod tests {
     use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
-    use crate::user_configurable::store_config::StoreConfig;
+    use document_store::config::StoreConfig;
 
     fn node(directory: &Path) -> StoreIdentity {
         let store = Store::new(&StoreConfig::default(), directory).unwrap();

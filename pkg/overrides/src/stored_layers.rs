@@ -1,22 +1,21 @@
 //! Starts the two layers of overrides that are in the store: the operator's and the tenants' own.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use lifecycle::{Shutdown, TaskGroup};
-use model::{Clock, TenantId};
+use document_store::{IfMatch, Store, StoreError};
+use model::TenantId;
 use serde::{Deserialize, Serialize};
 
-use crate::operator_overrides::record_store::RecordStore;
-use crate::user_configurable::change_notice::ChangeNotice;
-use crate::user_configurable::store::Store;
-use crate::{
-    Accounts, Change, IfMatch, OperatorOverrides, Overrides, OverridesConfig, OverridesMetrics,
-    StoreError, StoreIdentity, UsageStore, UserOverrides, UserOverridesError,
-};
-
-/// The default directory of the store, in the data directory.
-pub const OVERRIDES_DIR: &str = "overrides";
+use crate::accounts::applied_accounts::Accounts;
+use crate::config::{OVERRIDES_DIR, OverridesConfig};
+use crate::dependencies::StoredLayersDependencies;
+use crate::error::UserOverridesError;
+use crate::follower::change_notice::ChangeNotice;
+use crate::operator_overrides::OperatorOverrides;
+use crate::record_store::RecordStore;
+use crate::store_identity::StoreIdentity;
+use crate::usage_store::UsageStore;
+use crate::user_configurable::{Change, UserOverrides};
 
 /// The layers that APIs change. Clones share them and are cheap.
 #[derive(Clone, Debug, Default)]
@@ -29,23 +28,6 @@ pub struct StoredLayers {
     pub usage: Option<UsageStore>,
     /// The id of the store, which a cluster has to keep current. `None` if the operator's API is off.
     pub identity: Option<StoreIdentity>,
-}
-
-/// The parts of the process that the layers use.
-#[derive(Clone, Copy, Debug)]
-pub struct StoredLayersDependencies<'a> {
-    /// The data directory.
-    pub storage: &'a Path,
-    /// The settings in force.
-    pub overrides: &'a Overrides,
-    /// The metrics of overrides.
-    pub metrics: &'a OverridesMetrics,
-    /// The time of changes and of their expiry.
-    pub clock: &'a Clock,
-    /// Runs polls and writes.
-    pub tasks: &'a TaskGroup,
-    /// Ends the polls.
-    pub shutdown: &'a Shutdown,
 }
 
 /// The value in gossip.

@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use api::usage::{DayUsage, TenantUsage, TenantUsageResponse, Usage, UsageResponse};
+use document_store::config::StoreConfig;
+use document_store::{PATCH_ATTEMPTS, PutError, Store, StoreError, Stored, back_off, blocking};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use lifecycle::durable_files;
@@ -25,11 +27,7 @@ use telemetry::{StoreFailures, error_chain};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::journal::Journal;
-use crate::StoreError;
-use crate::operator_overrides::record_store::back_off;
-use crate::user_configurable::PATCH_ATTEMPTS;
-use crate::user_configurable::store::{PutError, Store, Stored, blocking};
-use crate::user_configurable::store_config::StoreConfig;
+use crate::config::OVERRIDES_DIR;
 
 /// The file in the data directory with the tallies that the store has not confirmed.
 const UNWRITTEN: &str = "unwritten-usage.json";
@@ -135,7 +133,7 @@ impl UsageStore {
         clock: Clock,
         failures: StoreFailures,
     ) -> Result<Self, StoreError> {
-        let store = Store::new(config, &storage.join(crate::OVERRIDES_DIR))?;
+        let store = Store::new(config, &storage.join(OVERRIDES_DIR))?;
         Ok(Self::with_store(store, storage, interval, clock, failures))
     }
 

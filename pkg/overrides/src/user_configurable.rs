@@ -4,44 +4,30 @@
 //! locking: a write succeeds only if the stored version is still the one that it is based on. Every
 //! process follows the store and applies changes.
 
-mod allow_list;
-pub(crate) mod change_notice;
-pub(crate) mod document_limits;
-pub mod document_version;
-pub mod error;
-pub(crate) mod follower;
-pub(crate) mod hedged_requests;
-pub(crate) mod metrics;
-pub(crate) mod store;
-pub mod store_config;
-pub mod user_document;
-pub(crate) mod write_locks;
-
 use std::error::Error;
 use std::sync::Arc;
 
+use document_store::config::UserConfigurableConfig;
+use document_store::{IfMatch, PATCH_ATTEMPTS, PutError, Store, Stored, Version};
 use lifecycle::TaskGroup;
 use model::TenantId;
 use serde_json::Value;
 use settings::Problems;
 use tokio::sync::oneshot;
 
+use crate::attribution::Attribution;
 use crate::current_overrides::Overrides;
-use crate::explanation::ExplainedSetting;
-use crate::layer::{Layer, keys};
-use crate::operator_overrides::record_store::RecordStore;
-use crate::{Attribution, LayerName, SettingWarning, StoredLayersDependencies};
-
-use self::document_version::{IfMatch, Version};
-use self::error::UserOverridesError;
-use self::follower::{Follower, StoredLayer};
-use self::store::{PutError, Store, Stored};
-use self::store_config::UserConfigurableConfig;
-use self::user_document::{ChangedSetting, UserDocument};
-use self::write_locks::WriteLocks;
-
-/// How often a patch without a version is retried on top of concurrent changes.
-pub(crate) const PATCH_ATTEMPTS: u32 = 32;
+use crate::dependencies::StoredLayersDependencies;
+use crate::error::UserOverridesError;
+use crate::follower::{Follower, StoredLayer};
+use crate::key_paths::keys;
+use crate::layer::Layer;
+use crate::layer_stack::LayerName;
+use crate::record_store::RecordStore;
+use crate::snapshot::explanation::ExplainedSetting;
+use crate::snapshot::setting_warnings::SettingWarning;
+use crate::user_document::{ChangedSetting, UserDocument, allow_list};
+use crate::write_locks::WriteLocks;
 
 /// The settings that tenants change themselves. Clones share them and are cheap.
 #[derive(Clone, Debug)]

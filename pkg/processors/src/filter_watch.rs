@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::processors::{PerProcessor, ProcessorKind};
-use overrides::{FilterPolicy, TenantConfig};
 use parking_lot::Mutex;
+use tenant_config::{FilterPolicy, TenantConfig};
 
 /// How long a filter is reported after the last span that it discarded.
 const REPORT_PERIOD: Duration = Duration::from_secs(5 * 60);
@@ -165,12 +165,12 @@ fn policies(config: &TenantConfig, kind: ProcessorKind) -> &[FilterPolicy] {
 mod tests {
     use std::collections::BTreeSet;
 
-    use overrides::{MatchType, PolicyAttribute, PolicyMatch, PolicyValue, Processor};
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
     use prost::Message as _;
     use proto::otlp::collector::ExportTraceServiceRequest;
     use proto::otlp::trace::{ResourceSpans, ScopeSpans, Span};
+    use tenant_config::{MatchType, PolicyAttribute, PolicyMatch, PolicyValue, Processor};
 
     use super::*;
     use crate::Processors;

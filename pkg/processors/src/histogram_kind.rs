@@ -1,7 +1,7 @@
 //! Chooses between classic and native Prometheus histograms for a tenant's durations.
 
-use overrides::{HistogramMode, TenantConfig};
 use registry::{MetricKind, NativeBuckets};
+use tenant_config::{HistogramMode, TenantConfig};
 
 /// Returns the kind of a duration metric; `bounds` are the bucket bounds of its classic form.
 pub(crate) fn histogram_kind(config: &TenantConfig, bounds: &[f64]) -> MetricKind {

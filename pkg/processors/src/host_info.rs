@@ -3,8 +3,8 @@
 
 use model::LabelSetBuf;
 use otlp::AnyValue;
-use overrides::{Processor, TenantConfig};
 use registry::{InvalidLabels, KeyHasher, LaneKey, Metric, MetricKind, Schema, Update};
+use tenant_config::{Processor, TenantConfig};
 
 use crate::attributes::{KeyIndex, Values, WantedKeys};
 use crate::labels::lane_key_encoding::{key_of_settings, write_bytes};
@@ -125,7 +125,7 @@ impl HostInfo {
 
 #[cfg(test)]
 mod tests {
-    use overrides::Processors;
+    use tenant_config::Processors;
 
     use super::*;
 

@@ -10,8 +10,8 @@ pub(crate) mod status;
 
 use model::LabelSetBuf;
 use otlp::AnyValue;
-use overrides::RegistryConfig;
 use registry::InvalidLabels;
+use tenant_config::RegistryConfig;
 
 /// The longest label names and values, in bytes; 0 is no limit.
 #[derive(Clone, Copy, Debug)]

@@ -31,8 +31,8 @@ pub mod time_slack;
 
 use api::processors::ProcessorKind;
 use otlp::Span;
-use overrides::{Processor, TenantConfig};
 use registry::{Registry, Schema, TableId};
+use tenant_config::{Processor, TenantConfig};
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::host_info::HostInfo;

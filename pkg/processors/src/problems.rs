@@ -2,11 +2,11 @@
 //! It reads no spans.
 
 use api::problems::Problem;
-use overrides::TenantConfig;
 use registry::{
     InvalidLabels, KeyHasher, LabelChange, Metric, MetricKind, Registry, Schema, TableId, Update,
 };
 use telemetry::Expected as _;
+use tenant_config::TenantConfig;
 
 use crate::labels::{LabelLimits, LabelWriter};
 

@@ -1,9 +1,9 @@
 //! Query metrics: counters that TraceQL queries over a tenant's recent spans increase.
 //! The caller runs the queries.
 
-use overrides::{CounterQuery, Processor, TenantConfig};
 use registry::{InvalidLabels, KeyHasher, Metric, MetricKind, Registry, Schema, TableId, Update};
 use telemetry::Expected as _;
+use tenant_config::{CounterQuery, Processor, TenantConfig};
 use traceql::Value;
 use traceql::results::Series;
 

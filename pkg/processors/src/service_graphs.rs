@@ -16,8 +16,8 @@ mod store;
 mod tests;
 
 use otlp::{AnyValue, Span};
-use overrides::{EdgeSide, Processor, SpanNameSanitization, TenantConfig};
 use registry::{KeyHasher, LaneKey, MetricKind};
+use tenant_config::{EdgeSide, Processor, SpanNameSanitization, TenantConfig};
 
 pub use self::metric_schema::EdgeMetrics;
 use self::names::label_writing;

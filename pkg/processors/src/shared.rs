@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Weak};
 
-use overrides::TenantConfig;
 use parking_lot::Mutex;
+use tenant_config::TenantConfig;
 
 use crate::Processors;
 
@@ -41,7 +41,7 @@ impl Processors {
 
 #[cfg(test)]
 mod tests {
-    use overrides::{Processor, SpanNameSanitization};
+    use tenant_config::{Processor, SpanNameSanitization};
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use otlp::truncate_attributes::truncate_text;
 use otlp::{AnyValue, Span};
-use overrides::{FilterPolicy, MatchType, PolicyAttribute, PolicyMatch, PolicyValue};
+use tenant_config::{FilterPolicy, MatchType, PolicyAttribute, PolicyMatch, PolicyValue};
 use traceql::pattern::FilterPattern;
 
 use crate::attributes::{KeyIndex, Values, WantedKeys};

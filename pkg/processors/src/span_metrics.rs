@@ -9,8 +9,8 @@ pub(crate) mod target_info;
 
 use model::LabelSetBuf;
 use otlp::Span;
-use overrides::{MetricNames, Processor, SpanNameSanitization, TenantConfig};
 use registry::{InvalidLabels, KeyHasher, LaneKey, MAX_METRICS, Schema, Update};
+use tenant_config::{MetricNames, Processor, SpanNameSanitization, TenantConfig};
 
 use self::dimensions::Dimensions;
 use self::metric_definitions::{calls_metric, duration_metric, events_metric, size_metric};

@@ -456,7 +456,7 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
 
 #[cfg(test)]
 mod tests {
-    use overrides::TenantConfig;
+    use tenant_config::TenantConfig;
 
     use super::*;
 
@@ -464,9 +464,9 @@ mod tests {
     #[test]
     fn resources_without_spans_take_no_memory() {
         let config = TenantConfig {
-            processors: overrides::Processors::from_iter([
-                overrides::Processor::SpanMetrics,
-                overrides::Processor::ServiceGraphs,
+            processors: tenant_config::Processors::from_iter([
+                tenant_config::Processor::SpanMetrics,
+                tenant_config::Processor::ServiceGraphs,
             ]),
             ..TenantConfig::default()
         };

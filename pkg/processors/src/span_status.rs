@@ -10,7 +10,7 @@
 
 use api::requests::{ERROR_KEY, GRPC_CODE_KEYS, HTTP_CODE_KEYS, Response};
 use otlp::{AnyValue, Span};
-use overrides::ServiceGraphsConfig;
+use tenant_config::ServiceGraphsConfig;
 
 use crate::attributes::{KeyIndex, KeySet, Values, WantedKeys, is_true};
 

@@ -10,9 +10,9 @@ use std::sync::{Arc, Weak};
 
 use encoding::{Fields, put_number};
 use model::LabelSet;
-use overrides::HistogramUnit;
 use parking_lot::Mutex;
 use telemetry::Expected;
+use tenant_config::HistogramUnit;
 
 use crate::native_histogram::coarser;
 use crate::schema::{Column, NativeColumn, Schema, cells_at};

@@ -7,7 +7,7 @@ mod reserve;
 use std::collections::HashMap;
 
 use model::LabelSetBuf;
-use overrides::{LimiterType, RegistryConfig};
+use tenant_config::{LimiterType, RegistryConfig};
 
 use self::label_limiter::LabelLimiter;
 pub use self::label_limiter::{LABEL_OVERFLOW, LabelStats};

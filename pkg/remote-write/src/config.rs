@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use overrides::tenant_config::remote_write::auth::{Authorization, BasicAuth};
-pub use overrides::tenant_config::remote_write::queue::{MetadataConfig, QueueConfig};
-pub use overrides::tenant_config::remote_write::relabel::{RelabelAction, RelabelConfig};
-pub use overrides::tenant_config::remote_write::tls::{TlsClientConfig, TlsVersion};
-pub use overrides::tenant_config::remote_write::{
+use settings::Secret;
+pub use tenant_config::remote_write::auth::{Authorization, BasicAuth};
+pub use tenant_config::remote_write::queue::{MetadataConfig, QueueConfig};
+pub use tenant_config::remote_write::relabel::{RelabelAction, RelabelConfig};
+pub use tenant_config::remote_write::tls::{TlsClientConfig, TlsVersion};
+pub use tenant_config::remote_write::{
     Author, EndpointConfig, ExportProtocol, OtlpNames, ProtobufMessage, Temporality,
 };
-use settings::Secret;
 
 use crate::spool::SpoolConfig;
 

@@ -6,7 +6,7 @@
 mod histogram;
 pub(crate) mod otlp;
 pub(crate) mod parts;
-pub(crate) mod relabel;
+pub(crate) mod relabel_watch;
 mod snappy;
 mod symbols;
 #[cfg(test)]

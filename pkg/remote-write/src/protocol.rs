@@ -13,7 +13,7 @@ use crate::client::response::{Attempt, Response};
 use crate::config::{ExportProtocol, OtlpNames, Temporality};
 use crate::encode::otlp::delta::SampleConverter;
 use crate::encode::parts::SplitBy;
-use crate::encode::relabel::watch::WatchedRules;
+use crate::encode::relabel_watch::WatchedRules;
 use crate::encode::{Request, RowEncoder, Version};
 
 /// A version of remote write, or a transport of OTLP.
@@ -122,7 +122,7 @@ impl Protocol {
 
 #[cfg(test)]
 mod tests {
-    use overrides::tenant_config::remote_write::headers::RESERVED_HEADERS;
+    use tenant_config::remote_write::headers::RESERVED_HEADERS;
 
     use super::*;
 

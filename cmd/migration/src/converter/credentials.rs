@@ -1,6 +1,6 @@
 //! Converts the connection settings and credentials of exporters.
 
-use overrides::tenant_config::remote_write::headers::RESERVED_HEADERS;
+use tenant_config::remote_write::headers::RESERVED_HEADERS;
 
 use super::Converter;
 use super::processors::report_undefined;

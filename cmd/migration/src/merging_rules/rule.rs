@@ -1,7 +1,7 @@
 //! Which labels a relabelling rule of the new configuration reads and changes.
 
-use overrides::tenant_config::remote_write::relabel::{RelabelAction as Action, RelabelConfig};
 use regex::Regex;
+use tenant_config::remote_write::relabel::{RelabelAction as Action, RelabelConfig};
 
 use super::Labels;
 use crate::output::Yaml;

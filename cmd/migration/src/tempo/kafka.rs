@@ -1,31 +1,13 @@
 //! Converts Tempo's two uses of Kafka, `ingest.kafka` and the Kafka receiver, to spanmill's receiver.
 
+use settings::tempo_keys::INGEST_KAFKA_KEYS;
 use settings::{Entry, Node};
 
 use super::Copier;
-use crate::Outcome::{Converted, Differs, NotNeeded, ToDo};
+use crate::Note;
+use crate::Outcome::{self, Converted, Differs, NotNeeded, ToDo};
 use crate::converter::kafka::{ONE_PATH, RECEIVER, rename_group};
 use crate::output::Yaml;
-use crate::{Note, Outcome};
-
-/// Keys of Tempo's `ingest.kafka`, and their paths in the Kafka receiver. The last two are not Tempo's.
-pub const INGEST_KAFKA_KEYS: [(&str, &str); 15] = [
-    ("address", "brokers"),
-    ("topic", "traces.topics"),
-    ("client_id", "client_id"),
-    ("client_rack", "rack_id"),
-    ("sasl_mechanism", "auth.sasl.mechanism"),
-    ("sasl_username", "auth.sasl.username"),
-    ("sasl_password", "auth.sasl.password"),
-    ("sasl_msk_iam_region", "auth.sasl.aws_msk.region"),
-    ("tls_ca_path", "tls.ca_file"),
-    ("tls_cert_path", "tls.cert_file"),
-    ("tls_key_path", "tls.key_file"),
-    ("tls_insecure_skip_verify", "tls.insecure_skip_verify"),
-    ("consumer_group", "group_id"),
-    ("max_backlog", "max_backlog"),
-    ("max_record_bytes", "max_record_bytes"),
-];
 
 impl Copier<'_> {
     /// Gives the copied configuration a Kafka receiver that can run beside Tempo.

@@ -4,8 +4,11 @@
 //! - Dependencies and build dependencies are crates of lower levels.
 //! - Dev-dependencies are crates of lower levels or the same level, so that a test can use two crates
 //!   of one level together.
+//! - No crate of `pkg` uses one of `cmd`.
+//! - The crates that count spans, and their tests, build without an HTTP client, object storage or Parquet.
 //! - Every crate uses the lints of the workspace, except the one with `unsafe` code.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -40,17 +43,29 @@ const LEVELS: [&[&str]; 12] = [
         "pkg/traceql",
         "pkg/verdict",
     ],
-    &["pkg/server", "pkg/overrides", "pkg/ui", "pkg/placement"],
+    &[
+        "pkg/server",
+        "pkg/tenant-config",
+        "pkg/document-store",
+        "pkg/ui",
+        "pkg/placement",
+    ],
     &[
         "pkg/registry",
-        "pkg/remote-write",
+        "pkg/overrides",
+        "pkg/relabel",
         "pkg/ring",
         "pkg/span-store",
         "pkg/node-client",
-        "pkg/forwarders",
         "cmd/migration",
     ],
-    &["pkg/diagnostics", "pkg/exposition", "pkg/processors"],
+    &[
+        "pkg/diagnostics",
+        "pkg/exposition",
+        "pkg/processors",
+        "pkg/forwarders",
+        "pkg/remote-write",
+    ],
     &["pkg/block-storage", "pkg/distributor", "pkg/generator"],
     &["pkg/kafka", "pkg/query-api"],
     &["pkg/node"],
@@ -62,6 +77,21 @@ const LEVELS: [&[&str]; 12] = [
 
 /// The only crate that may have `unsafe` code, which the lints of the workspace forbid.
 const UNSAFE_CRATE: &str = "pkg/kafka-ffi";
+
+/// The crates that count spans.
+const COUNTING_CRATES: [&str; 2] = ["pkg/registry", "pkg/processors"];
+
+/// The libraries that they must not need, directly or through other crates of the workspace.
+const IO_LIBRARIES: [&str; 8] = [
+    "axum",
+    "h2",
+    "hyper",
+    "hyper-util",
+    "object_store",
+    "parquet",
+    "reqwest",
+    "tonic",
+];
 
 /// The output of `cargo metadata`, as far as it is needed.
 #[derive(Deserialize)]
@@ -78,10 +108,17 @@ struct Package {
 
 #[derive(Deserialize)]
 struct Dependency {
+    name: String,
     /// The directory. Only dependencies on crates of this workspace have one.
     path: Option<PathBuf>,
     /// `dev`, `build` or none.
     kind: Option<String>,
+}
+
+impl Dependency {
+    fn is_dev(&self) -> bool {
+        self.kind.as_deref() == Some("dev")
+    }
 }
 
 /// Checks the crates of the workspace at `root`.
@@ -89,7 +126,7 @@ pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
     let metadata = metadata(root)?;
     let root = &metadata.workspace_root;
     let mut violations = Vec::new();
-    for package in metadata.packages {
+    for package in &metadata.packages {
         let manifest = relative(root, &package.manifest_path);
         let directory = manifest.trim_end_matches("/Cargo.toml");
         let mut report = |rule, problem| violations.push(Violation::new(&manifest, rule, problem));
@@ -104,6 +141,13 @@ pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
             report("levels", problem);
             continue;
         };
+        if COUNTING_CRATES.contains(&directory)
+            && let Some(chain) = chain_to_io_library(&metadata, package)
+        {
+            let problem =
+                format!("must build without HTTP, object storage and Parquet, but needs {chain}");
+            report("counting", problem);
+        }
         for dependency in &package.dependencies {
             if let Some(problem) = check_dependency(root, directory, level, dependency) {
                 report("levels", problem);
@@ -113,10 +157,35 @@ pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
     Ok(violations)
 }
 
+/// Returns the shortest chain of dependencies from a crate to one of [`IO_LIBRARIES`].
+fn chain_to_io_library(metadata: &Metadata, start: &Package) -> Option<String> {
+    let direct = start.dependencies.iter();
+    let mut queue: VecDeque<_> = direct.map(|it| (it, it.name.clone())).collect();
+    let mut visited = BTreeSet::new();
+    while let Some((dependency, chain)) = queue.pop_front() {
+        if IO_LIBRARIES.contains(&dependency.name.as_str()) {
+            return Some(chain);
+        }
+        let mut packages = metadata.packages.iter();
+        let package = packages.find(|it| it.manifest_path.parent() == dependency.path.as_deref());
+        if let Some(package) = package
+            && visited.insert(&package.manifest_path)
+        {
+            // Cargo does not build the tests of a dependency.
+            let built = package.dependencies.iter().filter(|it| !it.is_dev());
+            queue.extend(built.map(|it| (it, format!("{chain} -> {}", it.name))));
+        }
+    }
+    None
+}
+
 /// Returns the problem with one dependency of the crate `from`, if there is one.
 fn check_dependency(root: &Path, from: &str, level: usize, on: &Dependency) -> Option<String> {
     let to = relative(root, on.path.as_ref()?);
-    let is_dev = on.kind.as_deref() == Some("dev");
+    if from.starts_with("pkg/") && to.starts_with("cmd/") {
+        return Some(format!("{from} uses {to}: move what they share to pkg"));
+    }
+    let is_dev = on.is_dev();
     // A missing level of the other crate is reported with that crate.
     let target = level_of(&to)?;
     if target < level || (is_dev && target == level) {

@@ -1,4 +1,4 @@
-//! Checks that the top-level modules of `generator` are layers:
+//! Checks that the top-level modules of `generator` and `overrides` are layers:
 //!
 //! - Every module has a layer, and names only modules of lower layers.
 //! - It names them directly, because a re-export or a glob of the crate's root would hide the layer.
@@ -15,11 +15,10 @@ use super::Violation;
 use super::files::first_line_of_tests;
 use crate::source_tree::{read, relative};
 
-/// The sources of the crate.
-const SOURCES: &str = "pkg/generator/src";
+/// The modules of a crate by layer, lowest first, as in `ARCHITECTURE.md`.
+type Layers = &'static [&'static [&'static str]];
 
-/// Its modules by layer, lowest first, as in its `lib.rs`.
-const LAYERS: [&[&str]; 8] = [
+const GENERATOR: Layers = &[
     &["time", "tenant_threads"],
     &["metrics", "state", "usage"],
     &["push", "dependencies", "tenant_settings"],
@@ -28,6 +27,40 @@ const LAYERS: [&[&str]; 8] = [
     &["homes", "query_evaluator"],
     &["persistence", "deletion"],
     &["generator"],
+];
+
+const OVERRIDES: Layers = &[
+    &[
+        "key_paths",
+        "tempo_flat_keys",
+        "named_secrets",
+        "duplicate_dimension_labels",
+        "error",
+    ],
+    &["config", "incomplete_items"],
+    &["layer"],
+    &["operator_layer", "user_document"],
+    &["layer_stack"],
+    &["likely_mistakes", "reload_status"],
+    &["layer_sources"],
+    &["runtime_file"],
+    &["snapshot"],
+    &["last_valid", "follower"],
+    &["metrics"],
+    &["current_overrides"],
+    &[
+        "inspection",
+        "dependencies",
+        "attribution",
+        "write_locks",
+        "store_identity",
+    ],
+    &["accounts", "usage_store"],
+    &["record"],
+    &["record_store"],
+    &["user_configurable"],
+    &["operator_overrides"],
+    &["stored_layers"],
 ];
 
 /// A file of a module.
@@ -39,9 +72,15 @@ struct Source {
     code: String,
 }
 
-/// Checks the crate in the workspace at `root`, if that has it.
+/// Checks those of the crates that the workspace at `root` has.
 pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
-    let directory = root.join(SOURCES);
+    let mut violations = check_crate(root, "pkg/generator/src", GENERATOR)?;
+    violations.extend(check_crate(root, "pkg/overrides/src", OVERRIDES)?);
+    Ok(violations)
+}
+
+fn check_crate(root: &Path, directory: &str, layers: Layers) -> anyhow::Result<Vec<Violation>> {
+    let directory = root.join(directory);
     if !directory.is_dir() {
         return Ok(Vec::new());
     }
@@ -64,16 +103,16 @@ pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
         let mut report = |path: &Path, problem| {
             violations.insert(Violation::new(&relative(root, path), "layers", problem));
         };
-        let Some(layer) = layer_of(module) else {
+        let Some(layer) = layer_of(layers, module) else {
             let problem = format!(
-                "{module} has no layer: add it to the table in cmd/xtask/src/layout/layers.rs and in lib.rs"
+                "{module} has no layer: add it to the table in cmd/xtask/src/layout/layers.rs and in ARCHITECTURE.md"
             );
             report(&lib, problem);
             continue;
         };
         for source in sources {
             for name in names_in_root(&path_to_root, source) {
-                if let Some(problem) = check_use(module, layer, name) {
+                if let Some(problem) = check_use(layers, module, layer, name) {
                     report(&source.path, problem);
                 }
             }
@@ -93,8 +132,8 @@ pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
 }
 
 /// Returns the problem if the module `from` names an item of the crate's root.
-fn check_use(from: &str, layer: usize, name: &str) -> Option<String> {
-    match layer_of(name) {
+fn check_use(layers: Layers, from: &str, layer: usize, name: &str) -> Option<String> {
+    match layer_of(layers, name) {
         Some(target) if target < layer || name == from => None,
         Some(target) => Some(format!(
             "{from} (layer {layer}) uses {name} (layer {target}), which is not below it"
@@ -105,8 +144,8 @@ fn check_use(from: &str, layer: usize, name: &str) -> Option<String> {
     }
 }
 
-fn layer_of(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.contains(&module))
+fn layer_of(layers: Layers, module: &str) -> Option<usize> {
+    layers.iter().position(|layer| layer.contains(&module))
 }
 
 /// Reads a module and all modules below it. `module` is its path without `.rs`.

@@ -65,7 +65,7 @@ fn upward_and_sideways_dependencies_are_reported_with_both_levels() {
         ),
         ("pkg/server", WITH_LINTS),
         (
-            "pkg/overrides",
+            "pkg/placement",
             &format!("{WITH_LINTS}[build-dependencies]\nserver = {{ path = \"../server\" }}\n"),
         ),
     ]);
@@ -78,9 +78,9 @@ fn upward_and_sideways_dependencies_are_reported_with_both_levels() {
                 "pkg/model (level 0) has a dev-dependency upward on pkg/server (level 2)",
             ),
             violation(
-                "pkg/overrides/Cargo.toml",
+                "pkg/placement/Cargo.toml",
                 "levels",
-                "pkg/overrides (level 2) has a dependency sideways on pkg/server (level 2)",
+                "pkg/placement (level 2) has a dependency sideways on pkg/server (level 2)",
             ),
         ]
     );
@@ -305,8 +305,64 @@ fn module_without_a_layer_and_use_within_a_layer_are_reported() {
             violation(
                 lib,
                 "layers",
-                "extra has no layer: add it to the table in cmd/xtask/src/layout/layers.rs and in lib.rs",
+                "extra has no layer: add it to the table in cmd/xtask/src/layout/layers.rs and in ARCHITECTURE.md",
             ),
         ]
     );
+}
+
+#[test]
+fn merging_of_overrides_cannot_use_accounts() {
+    let root = workspace(&[("pkg/overrides", WITH_LINTS)]);
+    for (file, text) in [
+        ("lib.rs", "mod accounts;\nmod layer;\n"),
+        ("accounts.rs", "use crate::layer::Layer;\n"),
+        ("layer.rs", "use crate::accounts::Account;\n"),
+    ] {
+        write(root.path(), &format!("pkg/overrides/src/{file}"), text);
+    }
+    let problem = "layer (layer 2) uses accounts (layer 13), which is not below it";
+    assert_eq!(
+        check(root.path()).unwrap(),
+        [violation("pkg/overrides/src/layer.rs", "layers", problem)]
+    );
+}
+
+#[test]
+fn only_programs_use_the_libraries_in_cmd() {
+    let uses = format!("{WITH_LINTS}[dependencies]\nmanual.path = '../../cmd/manual'\n");
+    let root = workspace(&[
+        ("cmd/manual", WITH_LINTS),
+        ("cmd/tool", &uses),
+        ("pkg/app", &uses),
+    ]);
+    let problem = "pkg/app uses cmd/manual: move what they share to pkg";
+    assert_eq!(
+        check(root.path()).unwrap(),
+        [violation("pkg/app/Cargo.toml", "levels", problem)]
+    );
+}
+
+#[test]
+fn crates_that_count_spans_need_no_library_for_io() {
+    let in_tests = "[dev-dependencies]\nreqwest = '1'";
+    let renamed = "s3 = { package = 'object_store', version = '1' }";
+    for (name, own, of_model, want) in [
+        ("other libraries", "bytes = '1'", "http = '1'", None),
+        ("tests of a dependency", "", in_tests, None),
+        ("own tests", in_tests, "", Some("reqwest")),
+        ("renamed", renamed, "", Some("object_store")),
+        ("indirect", "", "parquet = '1'", Some("model -> parquet")),
+    ] {
+        let own = format!("{WITH_LINTS}[dependencies]\nmodel.path = '../model'\n{own}");
+        let of_model = format!("{WITH_LINTS}[dependencies]\n{of_model}");
+        for counting in ["pkg/registry", "pkg/processors"] {
+            let root = workspace(&[(counting, &own), ("pkg/model", &of_model)]);
+            let found = check(root.path()).unwrap();
+            let chains = found
+                .iter()
+                .flat_map(|it| it.problem.split("needs ").last());
+            assert_eq!(Vec::from_iter(chains), want.as_slice(), "{name}");
+        }
+    }
 }

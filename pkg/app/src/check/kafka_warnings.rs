@@ -156,7 +156,7 @@ mod tests {
     /// Returns the warnings as lines.
     fn warnings(text: &str) -> String {
         let loaded = Loaded::from_text("c.yaml", text).unwrap();
-        let overrides = loaded.overrides.inspect().unwrap().overrides;
+        let overrides = overrides::inspect(&loaded.overrides).unwrap().overrides;
         let all = all(&loaded.config, &overrides).into_iter();
         let lines = all.map(|it| format!("{}: {}", it.setting, it.message));
         Vec::from_iter(lines).join("\n")

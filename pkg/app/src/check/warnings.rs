@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use document_store::config::Backend;
 use model::TenantId;
-use overrides::user_configurable::store_config::Backend;
 use overrides::{Overrides, Processor, TenantConfig};
 use server::ServeOptions;
 use settings::Problem;
@@ -296,7 +296,7 @@ mod tests {
     fn warns_of_configurations_that_generate_no_metrics() {
         let warning = |text: &str| {
             let loaded = Loaded::from_text("c.yaml", text).unwrap();
-            let overrides = loaded.overrides.inspect().unwrap().overrides;
+            let overrides = overrides::inspect(&loaded.overrides).unwrap().overrides;
             let warning = no_metrics(&loaded.config, &overrides);
             warning.map_or(String::new(), |warning| warning.message)
         };
@@ -333,7 +333,7 @@ mod tests {
     fn warns_of_flush_to_storage_without_object_storage() {
         let warns = |text: &str| {
             let loaded = Loaded::from_text("c.yaml", text).unwrap();
-            let overrides = loaded.overrides.inspect().unwrap().overrides;
+            let overrides = overrides::inspect(&loaded.overrides).unwrap().overrides;
             no_object_storage(&loaded.config, &overrides).is_some()
         };
         let flush = "metrics_generator: {processor: {local_blocks: {flush_to_storage: true}}}";
@@ -357,7 +357,7 @@ mod tests {
             (flush, Some("storage.recent_spans")),
         ] {
             let loaded = Loaded::from_text("c.yaml", text).unwrap();
-            let overrides = loaded.overrides.inspect().unwrap().overrides;
+            let overrides = overrides::inspect(&loaded.overrides).unwrap().overrides;
             let listed = for_attention(&loaded.config, &overrides, &SharedDestinations::default());
             let settings = listed.iter().map(|text| text.split_once(':').unwrap().0);
             assert_eq!(Vec::from_iter(settings), Vec::from_iter(want), "{text}");

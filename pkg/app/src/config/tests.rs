@@ -325,7 +325,7 @@ overrides:
 ",
     );
     assert_eq!(
-        loaded.overrides.inspect().unwrap().warnings,
+        overrides::inspect(&loaded.overrides).unwrap().warnings,
         [
             "config.yaml:1:90: metrics_generator.storage.remote_write[0].follow_redirects: has no \
              effect: redirects are never followed",
@@ -430,7 +430,7 @@ fn message_of(file: &Path) -> String {
             file.display()
         );
         {
-            let found = load(&text).overrides.inspect();
+            let found = overrides::inspect(&load(&text).overrides);
             found
                 .and_then(|found| found.entry_problems.or(()))
                 .unwrap_err()

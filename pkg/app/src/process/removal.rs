@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use document_store::config::Backend;
 use lifecycle::durable_files;
 use node::GeneratorRole;
 use overrides::OVERRIDES_DIR;
-use overrides::user_configurable::store_config::Backend;
 use remote_write::RemoteWrite;
 use ring::Node;
 use telemetry::error_chain;

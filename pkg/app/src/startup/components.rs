@@ -5,12 +5,12 @@ use std::sync::Arc;
 use block_storage::BlockStorage;
 use deletion::{OperatorFiles, TenantDeletionService};
 use distributor::{Distributor, Limits, UsageTracker};
+use document_store::config::Backend;
 use node::clock_monitor::ClockMonitor;
 use node::memory_limit;
 use node::push_services::NodePushService;
 use node::readiness::Readiness;
 use overrides::OVERRIDES_DIR;
-use overrides::user_configurable::store_config::Backend;
 use server::NodeAuthentication;
 
 use super::common::Common;

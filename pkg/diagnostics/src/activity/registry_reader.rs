@@ -6,8 +6,8 @@ use std::collections::{HashMap, HashSet};
 use api::problems::Problem;
 use api::services::NodeKind;
 use model::Exemplar;
-use overrides::SpanMetricsConfig;
 use registry::{Baseline, Increase, MetricKind, Registry, Schema, TableId};
+use tenant_config::SpanMetricsConfig;
 
 use super::edge_failures::{Calls, Edges, Sides, remove_refusals};
 use super::queues::{MESSAGE, find_queues};

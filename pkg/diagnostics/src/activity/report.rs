@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use api::problems::{ProblemKind, State, Verdict};
 use api::services::{NodeKind, TimeRejections};
-use overrides::{HistogramUnit, SpanMetricsConfig};
 use serde::{Deserialize, Serialize};
+use tenant_config::{HistogramUnit, SpanMetricsConfig};
 
 use super::TenantLabel;
 

@@ -12,9 +12,9 @@ use api::requests::{Place, Response, SpanClass};
 use encoding::{FieldError, Fields, put_signed, put_varint};
 use hashbrown::HashTable;
 use model::{LabelSet, LabelSetBuf};
-use overrides::SpanMetricsConfig;
 use parking_lot::Mutex;
 use registry::LaneKey;
+use tenant_config::SpanMetricsConfig;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The bounds for the number of tallied lane keys. Between them it is the number of series. Both fill a hash table.

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use document_store::config::StoreConfig;
 use model::{Clock, Push};
-use overrides::user_configurable::store_config::StoreConfig;
 use overrides::{Processor, Processors, TenantConfig};
 use proto::cluster::TenantState;
 use proto::otlp::collector::ExportTraceServiceRequest;

@@ -5,7 +5,7 @@
 use distributor::config::receivers::kafka::{
     InitialOffset, KafkaConfig, KafkaSaslConfig, RecordEncoding, TenantSource,
 };
-use migration::INGEST_KAFKA_KEYS;
+use settings::tempo_keys::INGEST_KAFKA_KEYS;
 use settings::{Entry, Node, Problem, Problems};
 
 use super::{RECEIVER, ignored, insert, remove};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::TenantId;
 use serde_json::Value;
 
-use crate::layer_stack::visit_leaves;
+use crate::key_paths::visit_leaves;
 use crate::snapshot::Snapshot;
 
 /// Logs the differences between two snapshots. Compares nothing unless the lines are wanted.

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use model::TenantId;
+use tenant_config::TenantConfig;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Overrides;
 use crate::snapshot::Snapshot;
-use crate::tenant_config::TenantConfig;
 
 impl Overrides {
     /// Returns a function that returns the current digest. It hashes only settings that have

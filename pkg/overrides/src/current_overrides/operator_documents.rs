@@ -7,8 +7,9 @@ use serde_json::Value;
 use settings::{Problem, Problems};
 
 use super::Overrides;
+use crate::key_paths::visit_leaves;
 use crate::layer_sources::OverridesSources;
-use crate::layer_stack::{deciding_entry, visit_leaves};
+use crate::layer_stack::deciding_entry;
 use crate::operator_layer::{OperatorLayer, OperatorRules};
 use crate::snapshot::Snapshot;
 

@@ -220,7 +220,7 @@ fn destinations_in_the_runtime_file_need_an_allowed_address() {
     };
     let root = settings::read_str("config.yaml", "{}").unwrap();
     let sources = OverridesSources::from_config(&root, &config).unwrap();
-    let snapshot = sources.resolve(Some(runtime), None).unwrap();
+    let snapshot = Snapshot::from_text(&sources, Some(runtime), None).unwrap();
     assert_eq!(snapshot.for_tenant(&tenant("a")).remote_write.len(), 1);
 }
 
@@ -234,8 +234,7 @@ fn check_reports_invalid_entries_that_a_start_tolerates() {
 ";
     std::fs::write(file.path(), text).unwrap();
     let sources = sources(CONFIG, file.path());
-    let problems = sources
-        .inspect()
+    let problems = crate::inspect(&sources)
         .and_then(|found| found.entry_problems.or(found.warnings))
         .unwrap_err()
         .to_string();
@@ -269,7 +268,7 @@ fn expands_environment_variables_in_the_runtime_file_only_with_the_flag() {
     let mut sources = sources(CONFIG, file.path());
     sources.expand_env(true);
     let read = sources.read().unwrap();
-    let snapshot = sources.resolve(read.as_deref(), None).unwrap();
+    let snapshot = Snapshot::from_text(&sources, read.as_deref(), None).unwrap();
     assert_eq!(
         snapshot.for_tenant(&tenant("a")).registry.max_active_series,
         5

@@ -2,14 +2,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::processors::{Processor, Processors};
 use insta::assert_snapshot;
 use proptest::prelude::*;
+use tenant_config::local_blocks::LocalBlocksConfig;
+use tenant_config::registry::{HistogramMode, LimiterType, SpanNameSanitization};
+use tenant_config::remote_write::EndpointConfig;
 
 use super::*;
-use crate::tenant_config::local_blocks::LocalBlocksConfig;
-use crate::tenant_config::registry::{HistogramMode, LimiterType, SpanNameSanitization};
-use crate::tenant_config::remote_write::EndpointConfig;
-use api::processors::{Processor, Processors};
 
 mod blank_blocks;
 mod compatibility;

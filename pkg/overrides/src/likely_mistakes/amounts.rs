@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use settings::{ByteSize, Content, duration};
+use tenant_config::layout::{ValueType, value_type};
+use tenant_config::metric_names::HistogramUnit;
 
 use super::{Linter, REMOTE_WRITE, SERVICE_GRAPHS, SPAN_METRICS, Setting};
-use crate::tenant_config::layout::{ValueType, value_type};
-use crate::tenant_config::metric_names::HistogramUnit;
 
 const RATE: &str = "ingestion.rate_limit_bytes";
 const BURST: &str = "ingestion.burst_size_bytes";

@@ -1,7 +1,8 @@
 //! Rules about destinations: keys of Prometheus that have no effect here, and keys that drop samples.
 
+use tenant_config::remote_write::EndpointConfig;
+
 use super::{Linter, REMOTE_WRITE};
-use crate::tenant_config::remote_write::EndpointConfig;
 
 impl Linter<'_> {
     pub(super) fn destinations(&mut self) {

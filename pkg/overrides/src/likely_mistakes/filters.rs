@@ -4,11 +4,11 @@ use std::collections::HashMap;
 
 use regex::bytes::{Regex, RegexBuilder};
 use settings::closest_name;
+use tenant_config::span_metrics::{MatchType, PolicyAttribute, PolicyValue};
 use traceql::pattern::FilterPattern;
 
 use super::attribute_names::{UNSCOPED, meant_attribute};
 use super::{Linter, SERVICE_GRAPHS, SPAN_METRICS, Setting};
-use crate::tenant_config::span_metrics::{MatchType, PolicyAttribute, PolicyValue};
 
 /// The values of `kind`, in the order of their numbers in OTLP.
 pub(super) const KINDS: [&str; 6] = [

@@ -1,8 +1,9 @@
 //! Rules about relabelling: labels that no series has, and references to groups that do not exist.
 
+use tenant_config::remote_write::relabel::{RelabelAction, RelabelConfig};
+
 use super::{Linter, REMOTE_WRITE, SERVICE_GRAPHS, SPAN_METRICS, Setting};
 use crate::incomplete_items::missing_in_rule;
-use crate::tenant_config::remote_write::relabel::{RelabelAction, RelabelConfig};
 
 /// The lists of rules of processors, with their block.
 const LISTS: [(&str, &str); 3] = [

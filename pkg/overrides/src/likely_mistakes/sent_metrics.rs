@@ -1,15 +1,15 @@
 //! Rules about `write_relabel_configs`, which are tried on the names of the metrics.
 
 use regex::Regex;
+use tenant_config::TenantConfig;
+use tenant_config::metric_names::MetricNames;
+use tenant_config::registry::HistogramMode;
+use tenant_config::remote_write::ExportProtocol;
+use tenant_config::remote_write::relabel::{RelabelAction, RelabelConfig};
+use tenant_config::span_metrics::SpanMetricsConfig;
 
 use super::{Linter, REMOTE_WRITE, Setting};
 use crate::incomplete_items::missing_in_rule;
-use crate::tenant_config::TenantConfig;
-use crate::tenant_config::metric_names::MetricNames;
-use crate::tenant_config::registry::HistogramMode;
-use crate::tenant_config::remote_write::ExportProtocol;
-use crate::tenant_config::remote_write::relabel::{RelabelAction, RelabelConfig};
-use crate::tenant_config::span_metrics::SpanMetricsConfig;
 
 const NAME: &str = "__name__";
 

@@ -1,8 +1,9 @@
 //! Rules about all policies of a filter together: the kinds of spans that can pass them.
 
+use tenant_config::span_metrics::{FilterPolicy, MatchType, PolicyAttribute, PolicyMatch};
+
 use super::filters::{KINDS, simple_regex};
 use super::{Linter, SERVICE_GRAPHS, SPAN_METRICS};
-use crate::tenant_config::span_metrics::{FilterPolicy, MatchType, PolicyAttribute, PolicyMatch};
 
 /// A set with one bit for each of [`KINDS`].
 type Kinds = u8;

@@ -1,7 +1,8 @@
 use std::sync::Arc;
 
+use tenant_config::remote_write::Author;
+
 use super::*;
-use crate::tenant_config::remote_write::Author;
 
 /// The layer that most tests inherit. Its secrets are "canary", which no warning may contain.
 const EVERYONE: &str = "
@@ -345,7 +346,7 @@ fn stronger_layer_may_switch_on_what_a_weaker_one_prepares() {
 
 #[test]
 fn copy_of_the_defaults_has_no_warning() {
-    let document = crate::overrides_document::to_public_json(&OverridesDocument::default());
+    let document = tenant_config::overrides_document::to_public_json(&OverridesDocument::default());
     let mut document = document.unwrap();
     document["metrics_generator"]["processors"] = serde_json::json!(["span-metrics"]);
     let layer = layer("overrides.a", &document.to_string());

@@ -1,11 +1,11 @@
 //! Rules about settings that another setting makes useless.
 
+use api::processors::{Processor, ProcessorKind, Processors};
 use serde_json::Value;
 use settings::{Node, duration};
+use tenant_config::registry::{HistogramMode, LimiterType};
 
 use super::{Linter, PROCESSORS, SPAN_METRICS, Setting, built_in, last_key, strongest_value};
-use crate::tenant_config::registry::{HistogramMode, LimiterType};
-use api::processors::{Processor, ProcessorKind, Processors};
 
 const LOCAL_BLOCKS: &str = "metrics_generator.processor.local_blocks";
 const ALLOWED_PROCESSORS: &str = "metrics_generator.allowed_processors";

@@ -1,8 +1,8 @@
 use settings::Secret;
+use tenant_config::overrides_document::OverridesDocument;
 
 use super::destination_rules::Rule;
 use super::*;
-use crate::overrides_document::OverridesDocument;
 
 fn check(yaml: &str) -> Result<Layer, Problems> {
     let secrets = SecretValues {

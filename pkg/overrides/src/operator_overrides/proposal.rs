@@ -5,21 +5,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::overrides::{ChangeRequest, ChangeResponse, ChangedLayer, RollbackRequest, SettingChange};
+use document_store::MAX_DOCUMENT_BYTES;
 use model::TenantId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use settings::{Problem, duration};
+use tenant_config::TenantConfig;
 
-use super::record::{Action, Entry, Record, difference, json_length};
-use super::timed_settings::{Edit, TimedSettings};
-use super::{OperatorChange, rfc3339};
-use crate::layer_stack::{LayerName, visit_leaves};
+use super::OperatorChange;
+use crate::attribution::Action;
+use crate::current_overrides::Overrides;
+use crate::error::{UserOverridesError, invalid};
+use crate::key_paths::visit_leaves;
+use crate::layer_stack::LayerName;
+use crate::record::timed_settings::{Edit, TimedSettings};
+use crate::record::{Entry, Record, difference, json_length, rfc3339};
 use crate::snapshot::Snapshot;
-use crate::user_configurable::document_limits::check_lengths;
-use crate::user_configurable::user_document::{canonical, check_size};
-use crate::{
-    MAX_DOCUMENT_BYTES, Overrides, SettingWarning, TenantConfig, UserDocument, UserOverridesError,
-};
+use crate::snapshot::setting_warnings::SettingWarning;
+use crate::user_document::document_limits::check_lengths;
+use crate::user_document::{UserDocument, canonical, check_size};
 
 /// Maximum number of a tenant's changes that wait for their expiry.
 const MAX_TEMPORARY_CHANGES: usize = 16;
@@ -340,9 +344,4 @@ fn ineffective_plan(
             paths.join(", ")
         )
     })
-}
-
-/// Returns the error for a field of a request.
-pub(super) fn invalid(field: &str, message: impl Into<String>) -> UserOverridesError {
-    UserOverridesError::Invalid(Problem::new(field, message).into())
 }

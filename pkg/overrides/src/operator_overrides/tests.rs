@@ -1,13 +1,16 @@
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use lifecycle::Shutdown;
 use model::Clock;
 use serde_json::{from_value, json};
 
 use super::*;
-use crate::user_configurable::change_notice::ChangeNotice;
-use crate::{OverridesConfig, OverridesMetrics, OverridesSources, StoredLayers};
+use crate::attribution::Action;
+use crate::follower::change_notice::ChangeNotice;
+use crate::record_store::applied_layer;
+use crate::{AccountChange, OverridesConfig, OverridesMetrics, OverridesSources, StoredLayers};
 
 mod inherited_headers;
 

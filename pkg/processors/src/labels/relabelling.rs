@@ -4,10 +4,10 @@
 
 use model::LabelSetBuf;
 use otlp::ResourceSpans;
-use overrides::RegistryConfig;
-use overrides::tenant_config::remote_write::relabel::RelabelConfig;
-use remote_write::{EditedLabels, Relabeller};
+use relabel::{EditedLabels, Relabeller};
 use telemetry::Expected as _;
+use tenant_config::RegistryConfig;
+use tenant_config::remote_write::relabel::RelabelConfig;
 
 use crate::labels::{LabelLimits, LabelWriter, ReservedNames, label_name};
 

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use overrides::{Processor, Processors};
 use registry::{Metric, MetricKind, Schema, Update};
+use tenant_config::{Processor, Processors};
 
 use super::ServiceGraphs;
 use crate::labels::possible_labels::PossibleLabels;

@@ -1,7 +1,7 @@
 //! The compiled settings that turn a tenant's spans into edges.
 
-use overrides::VirtualNodes;
 use registry::LaneKey;
+use tenant_config::VirtualNodes;
 
 use super::EdgeLabelling;
 use super::names::node_names::Bound;

@@ -6,7 +6,6 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use model::LabelSetBuf;
-use overrides::{Processor, TenantConfig};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
@@ -16,6 +15,7 @@ use proto::otlp::common::{AnyValue, KeyValue, any_value::Value};
 use proto::otlp::resource::Resource;
 use proto::otlp::trace::{self as encoded, ResourceSpans, ScopeSpans, Status};
 use strum::VariantArray as _;
+use tenant_config::{Processor, TenantConfig};
 
 use self::specification::{Edges, Kind, Parent, QUEUE, Span, Trace};
 use super::names::node_names::Naming;

@@ -1,7 +1,7 @@
 //! Explains which condition of which filter policy rejects a span.
 
 use otlp::Span;
-use overrides::{FilterPolicy, MatchType, PolicyMatch};
+use tenant_config::{FilterPolicy, MatchType, PolicyMatch};
 
 use super::{Condition, FilterMemo, SpanFilter, Subject};
 use crate::attributes::Values;

@@ -2,8 +2,8 @@
 
 use model::LabelSetBuf;
 use otlp::{AnyValue, Span};
-use overrides::{IntrinsicDimensions, RegistryConfig, SpanMetricsConfig, SpanNameSanitization};
 use registry::{InvalidLabels, Metric, Schema};
+use tenant_config::{IntrinsicDimensions, RegistryConfig, SpanMetricsConfig, SpanNameSanitization};
 
 use crate::attributes::{KeyIndex, Values, WantedKeys, WholeResource};
 use crate::labels::lane_key_encoding::{write_bytes, write_raw};

@@ -1,8 +1,8 @@
 //! The names, types and help texts of span metrics. `spanmillctl red` finds the metrics in a scrape by
 //! their help texts.
 
-use overrides::{HistogramUnit, TenantConfig};
 use registry::{Metric, MetricKind};
+use tenant_config::{HistogramUnit, TenantConfig};
 
 use crate::histogram_kind::histogram_kind;
 

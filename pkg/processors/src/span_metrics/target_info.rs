@@ -2,8 +2,8 @@
 
 use model::LabelSetBuf;
 use otlp::{AnyValue, KeyValue, ResourceSpans, WireError};
-use overrides::{RegistryConfig, SpanMetricsConfig};
 use registry::{InvalidLabels, KeyHasher, LaneKey, Metric, MetricKind, Schema, Update};
+use tenant_config::{RegistryConfig, SpanMetricsConfig};
 
 use super::dimensions::intrinsic_labels;
 use crate::labels::lane_key_encoding::key_of_settings;

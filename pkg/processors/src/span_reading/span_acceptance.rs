@@ -2,8 +2,8 @@
 //! `local-blocks`.
 
 use otlp::Span;
-use overrides::{Processor, TenantConfig};
-use span_store::log::record::{PushSummary, Selection};
+use otlp::selection::{PushSummary, Selection};
+use tenant_config::{Processor, TenantConfig};
 
 use crate::span_ledger::{DiscardReason, Discarded, ProcessorLedger};
 use crate::time_slack::{TimeSlack, has_no_time};

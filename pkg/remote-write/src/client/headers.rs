@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-pub(crate) use overrides::tenant_config::remote_write::headers::parse;
 use settings::Secret;
 use telemetry::Expected as _;
+pub(crate) use tenant_config::remote_write::headers::parse;
 
 use crate::protocol::Protocol;
 
@@ -50,7 +50,7 @@ pub(crate) fn add_tenant(headers: &mut HeaderMap, name: HeaderName, tenant: &str
 
 #[cfg(test)]
 mod tests {
-    use overrides::tenant_config::remote_write::tenant_header::ORG_ID;
+    use tenant_config::remote_write::tenant_header::ORG_ID;
 
     use super::*;
 

@@ -1,9 +1,9 @@
 //! Selects the proxy for requests to a destination.
 
 use http::{HeaderMap, header};
-use overrides::tenant_config::remote_write::headers::parse_any;
-use overrides::tenant_config::remote_write::proxy::{NoProxy, is_loopback};
 use reqwest::{Proxy, Url};
+use tenant_config::remote_write::headers::parse_any;
+use tenant_config::remote_write::proxy::{NoProxy, is_loopback};
 
 use super::environment::Environment;
 use super::{basic_credentials, decoded, secret_header};

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use model::{Exemplar, HistogramSample, LabelSet, Metadata, MetricType, Point, SampleSink, Series};
+use relabel::EditedLabels;
 
-use super::relabel::EditedLabels;
-use super::relabel::watch::{SentAs, WatchedRules, histogram_ms, value_ms};
+use super::relabel_watch::{SentAs, WatchedRules, histogram_ms, value_ms};
 use super::v1::{SharedLabels, write_labelled_series};
 use super::v2::{Content, Labels};
 use super::{Batcher, EncodedHistograms, Remainder, Request, RowEncoder, Samples, Version};

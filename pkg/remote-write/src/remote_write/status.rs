@@ -7,7 +7,7 @@ use model::TenantId;
 use super::RemoteWrite;
 use crate::client::Client;
 use crate::config::EndpointConfig;
-use crate::encode::relabel::watch::RuleEffects;
+use crate::encode::relabel_watch::RuleEffects;
 use crate::protocol::{Protocol, Transport};
 use crate::sender::last_error::LastError;
 use crate::sender::queue::Queue;

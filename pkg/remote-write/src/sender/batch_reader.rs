@@ -11,7 +11,7 @@ use telemetry::Expected as _;
 use super::destination::Destination;
 use super::progress::RecordRead;
 use super::queue::Queue;
-use crate::encode::relabel::watch::{RuleEffects, WatchedRules};
+use crate::encode::relabel_watch::{RuleEffects, WatchedRules};
 use crate::encode::{Remainder, Request, RowEncoder};
 use crate::protocol::{EncoderSettings, Protocol};
 use crate::spool::row_encoding::Values;

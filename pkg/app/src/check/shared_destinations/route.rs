@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use http::{HeaderName, header};
 use overrides::EndpointConfig;
-use overrides::tenant_config::remote_write::ExportProtocol;
-use overrides::tenant_config::remote_write::cloud::{AzureAdConfig, GoogleIamConfig, SigV4Config};
-use overrides::tenant_config::remote_write::oauth2::OAuth2Config;
+use tenant_config::remote_write::ExportProtocol;
+use tenant_config::remote_write::cloud::{AzureAdConfig, GoogleIamConfig, SigV4Config};
+use tenant_config::remote_write::oauth2::OAuth2Config;
 
 use super::Writer;
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use model::TenantId;
-use overrides::tenant_config::remote_write::relabel::{RelabelAction, RelabelConfig};
-use remote_write::{EditedLabels, Relabeller};
+use relabel::{EditedLabels, Relabeller};
+use tenant_config::remote_write::relabel::{RelabelAction, RelabelConfig};
 
 use super::Writer;
 

@@ -8,7 +8,7 @@ use model::{
 };
 use overrides::TenantConfig;
 use registry::{Family, MetricKind, Registry};
-use remote_write::apply_relabel_configs;
+use relabel::apply_relabel_configs;
 
 use super::{ChangedSeries, RelabelledSeries};
 use crate::tenant_settings::destinations;

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use document_store::config::StoreConfig;
 use model::Clock;
 use overrides::UsageStore;
-use overrides::user_configurable::store_config::StoreConfig;
 use tempfile::TempDir;
 
 use super::cluster::{Cluster, Options, TICK_MS};

@@ -194,11 +194,8 @@ fn reload_keeps_a_concurrent_change_of_a_tenant() {
         layer("metrics_generator: {disable_collection: true}"),
     );
     let before = overrides.0.snapshot.load_full();
-    let reloaded = harness
-        .reloader
-        .sources
-        .resolve(Some("{}"), Some(&before))
-        .unwrap();
+    let reloaded =
+        Snapshot::from_text(&harness.reloader.sources, Some("{}"), Some(&before)).unwrap();
     set("gone", None);
     set(
         "new",
@@ -226,7 +223,7 @@ overrides:
         text.replace("11", "12").replace("1.1", "1.10")
     );
     let sources = &harness.reloader.sources;
-    let after = sources.resolve(Some(&text), Some(&before)).unwrap();
+    let after = Snapshot::from_text(sources, Some(&text), Some(&before)).unwrap();
     let work = ["edited", "on-free", "same"].map(tenant).map(|id| {
         let [old, new] = [&*before, &after].map(|snapshot| &snapshot.layers.by_tenant[&id].saved);
         let is_merged = !Arc::ptr_eq(before.for_tenant(&id), after.for_tenant(&id));

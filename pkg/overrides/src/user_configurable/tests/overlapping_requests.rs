@@ -18,9 +18,7 @@ use rand::rngs::StdRng;
 use tokio::time::sleep;
 
 use super::*;
-use crate::user_configurable::change_notice::ChangeNotice;
-use crate::user_configurable::store::Client;
-use crate::user_configurable::store::bucket_store::BucketStore;
+use crate::follower::change_notice::ChangeNotice;
 
 /// A bucket with a random delay before and after each read and write.
 #[derive(Debug)]
@@ -156,9 +154,7 @@ async fn run(seed: u64, writes: [u32; 3], polls: u32) {
         random: Mutex::new(StdRng::seed_from_u64(seed)),
         hangs_after_a_write: false,
     });
-    let store = Store::from(Client::Bucket(
-        BucketStore::new(bucket.clone(), "").unwrap(),
-    ));
+    let store = Store::in_bucket(bucket.clone(), "").unwrap();
     let nodes =
         writes.map(|_| Follower::new(Counter::default(), store.clone(), <_>::default(), vec![]));
     let follow = nodes.iter().map(async |node| {
@@ -200,9 +196,7 @@ async fn change_applies_although_the_store_hangs_after_it() {
         random: Mutex::new(StdRng::seed_from_u64(0)),
         hangs_after_a_write: true,
     };
-    let store = Store::from(Client::Bucket(
-        BucketStore::new(Arc::new(bucket), "").unwrap(),
-    ));
+    let store = Store::in_bucket(Arc::new(bucket), "").unwrap();
     let node = Follower::new(Counter::default(), store, <_>::default(), vec![]);
     let written = tokio::time::timeout(Duration::from_secs(2), increment(&node)).await;
     assert_eq!((written, *node.layer.0.lock()), (Ok(1), 1));

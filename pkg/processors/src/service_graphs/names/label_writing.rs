@@ -2,8 +2,8 @@
 
 use model::LabelSetBuf;
 use otlp::{AnyValue, Span};
-use overrides::EdgeSide;
 use registry::InvalidLabels;
+use tenant_config::EdgeSide;
 
 use super::node_names::Naming;
 use crate::attributes::{KeySet, Values};

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use model::{LabelSet, LabelSetBuf};
-use overrides::ServiceGraphsConfig;
 use registry::{Baseline, LaneKey, Registry, TableId};
+use tenant_config::ServiceGraphsConfig;
 
 use super::label_writing::NAMELESS_CALLER;
 use super::node_names::{Bound, Example, Examples, Naming};

@@ -2,8 +2,8 @@
 //! or an external system. See docs/reference/service-graphs.md.
 
 use otlp::AnyValue;
-use overrides::{ServiceGraphsConfig, VirtualNodes};
 use registry::InvalidLabels;
+use tenant_config::{ServiceGraphsConfig, VirtualNodes};
 
 use super::database_names::System;
 use super::targets::{RawTargets, TargetKeys};

@@ -1,7 +1,7 @@
 //! Explains how service graphs handle one span, rule by rule.
 
 use otlp::Span;
-use overrides::TenantConfig;
+use tenant_config::TenantConfig;
 
 use super::half_edge::{HalfEdge, Role};
 use super::span_links;
@@ -122,7 +122,8 @@ impl ServiceGraphs {
             rules.extend(self.explain_unpaired(half, values));
         } else if !self.rules.virtual_nodes.include(half.is_messaging) {
             rules.push(Rule::new("virtual_nodes", "this span gets no virtual node"));
-        } else if half.is_root && self.rules.virtual_nodes == overrides::VirtualNodes::Connector {
+        } else if half.is_root && self.rules.virtual_nodes == tenant_config::VirtualNodes::Connector
+        {
             rules.push(Rule::new(
                 "virtual_nodes",
                 "connector: the client is \"user\"",

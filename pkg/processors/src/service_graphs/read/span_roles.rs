@@ -2,7 +2,7 @@
 //! failed.
 
 use otlp::{AnyValue, Span};
-use overrides::ServiceGraphsConfig;
+use tenant_config::ServiceGraphsConfig;
 
 use super::span_links;
 use crate::attributes::semantic_conventions::names;

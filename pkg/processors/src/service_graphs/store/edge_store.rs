@@ -458,7 +458,7 @@ impl Order {
 
 #[cfg(test)]
 mod tests {
-    use overrides::{Processor, TenantConfig};
+    use tenant_config::{Processor, TenantConfig};
 
     use super::*;
     use crate::attributes::{KeySet, Values, WantedKeys};

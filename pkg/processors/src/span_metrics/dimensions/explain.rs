@@ -3,7 +3,7 @@
 
 use model::LabelSetBuf;
 use otlp::Span;
-use overrides::{SpanMetricsConfig, SpanNameSanitization};
+use tenant_config::{SpanMetricsConfig, SpanNameSanitization};
 
 use super::{Dimensions, MappedValue};
 use crate::attributes::{KeyIndex, Values, is_of_scope};

@@ -8,9 +8,9 @@ use std::path::Path;
 
 use http::HeaderName;
 use model::Clock;
-use overrides::tenant_config::remote_write::cloud::{AzureAdConfig, AzureCloud};
 use reqwest::Url;
 use settings::Secret;
+use tenant_config::remote_write::cloud::{AzureAdConfig, AzureCloud};
 
 use super::error::CredentialsError;
 use super::token::{self, AccessToken, issuer, metadata_service};

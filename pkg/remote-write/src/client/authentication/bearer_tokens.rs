@@ -2,9 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use overrides::tenant_config::remote_write::cloud::SigV4Config;
-use overrides::tenant_config::remote_write::oauth2::OAuth2Config;
 use settings::Secret;
+use tenant_config::remote_write::cloud::SigV4Config;
+use tenant_config::remote_write::oauth2::OAuth2Config;
 
 use super::cache::Expiring as _;
 use super::error::CredentialsError;

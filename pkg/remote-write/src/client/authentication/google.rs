@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use model::Clock;
-use overrides::tenant_config::remote_write::cloud::GoogleIamConfig;
 use ring_crypto::rand::SystemRandom;
 use ring_crypto::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde::Deserialize;
 use serde_json::json;
+use tenant_config::remote_write::cloud::GoogleIamConfig;
 
 use super::error::CredentialsError;
 use super::token::{self, AccessToken, issuer, metadata_service};

@@ -4,8 +4,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use overrides::tenant_config::remote_write::oauth2::OAuth2Config;
 use settings::Secret;
+use tenant_config::remote_write::oauth2::OAuth2Config;
 
 use super::error::CredentialsError;
 use super::token::{self, AccessToken};

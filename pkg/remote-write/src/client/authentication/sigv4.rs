@@ -15,10 +15,10 @@ use object_store::aws::{
 };
 use object_store::client::{HttpClient, HttpConnector, HttpRequest, HttpRequestBody};
 use object_store::{ClientOptions, RetryConfig};
-use overrides::tenant_config::remote_write::cloud::SigV4Config;
-use overrides::tenant_config::remote_write::tenant_header::ORG_ID;
 use reqwest::Url;
 use ring_crypto::digest::{SHA256, digest};
+use tenant_config::remote_write::cloud::SigV4Config;
+use tenant_config::remote_write::tenant_header::ORG_ID;
 
 use self::profile::Profile;
 use super::cache::{Cache, Expiring, Generation};

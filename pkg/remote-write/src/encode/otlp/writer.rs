@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::{Exemplar, HistogramSample, LabelSet, Metadata, MetricType, Point, SampleSink, Series};
 use proto::otlp::metrics::AggregationTemporality;
+use relabel::EditedLabels;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
 use super::classic_histogram::ClassicHistogram;
@@ -14,8 +15,7 @@ use super::framing;
 use super::request::{EncodedLabels, ExportRequest, MetricName};
 use super::totals::Totals;
 use crate::config::{OtlpNames, Temporality};
-use crate::encode::relabel::EditedLabels;
-use crate::encode::relabel::watch::{SentAs, WatchedRules, histogram_ms, value_ms};
+use crate::encode::relabel_watch::{SentAs, WatchedRules, histogram_ms, value_ms};
 use crate::encode::{Remainder, Request, RowEncoder};
 use crate::protocol::Protocol;
 

@@ -1,11 +1,11 @@
 //! The settings for TLS and SASL on connections to Kafka.
 
-use overrides::tenant_config::remote_write::Author;
-use overrides::tenant_config::remote_write::cloud::SigV4Config;
-use overrides::tenant_config::remote_write::oauth2::OAuth2Config;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use settings::Secret;
+use tenant_config::remote_write::Author;
+use tenant_config::remote_write::cloud::SigV4Config;
+use tenant_config::remote_write::oauth2::OAuth2Config;
 
 /// TLS for connections to brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

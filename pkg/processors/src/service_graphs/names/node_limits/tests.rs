@@ -1,11 +1,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use overrides::tenant_config::remote_write::relabel::RelabelConfig;
-use overrides::{Processor, TenantConfig};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use registry::{KeyHasher, Update};
+use tenant_config::remote_write::relabel::RelabelConfig;
+use tenant_config::{Processor, TenantConfig};
 
 use super::*;
 use crate::Processors;

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use object_store::aws::AwsCredential;
-use overrides::tenant_config::remote_write::cloud::SigV4Config;
+use tenant_config::remote_write::cloud::SigV4Config;
 
 use crate::client::authentication::error::CredentialsError;
 use crate::client::environment::Environment;

@@ -1,0 +1,346 @@
+//! The store for the settings that APIs change, with one object or file per tenant and layer.
+
+mod bucket_store;
+mod directory_store;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use model::TenantId;
+use object_store::{ObjectStore, UpdateVersion};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use self::bucket_store::BucketStore;
+use self::directory_store::DirectoryStore;
+use crate::bucket_clients;
+use crate::config::{Backend, StoreConfig};
+use crate::error::StoreError;
+use crate::version::Version;
+
+/// Maximum length of a document in bytes, as sent and as stored.
+pub const MAX_DOCUMENT_BYTES: usize = 1 << 20;
+
+/// How often a patch without a version is retried on top of concurrent changes.
+pub const PATCH_ATTEMPTS: u32 = 32;
+
+/// The timeout for one attempt of a request to a bucket.
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A tenant's own settings, with the name that Tempo uses.
+const OWN_SETTINGS: ObjectKind = ObjectKind {
+    name: "overrides.json",
+    max_bytes: MAX_DOCUMENT_BYTES + 1_024,
+};
+
+/// The operator's settings for a tenant, and the history. Versions without them ignore this name.
+const RECORD: ObjectKind = ObjectKind {
+    name: "operator.json",
+    max_bytes: 8 * MAX_DOCUMENT_BYTES,
+};
+
+/// The usage of all tenants in a day or a month, whose date takes the place of the tenant.
+const USAGE: ObjectKind = ObjectKind {
+    name: "usage.json",
+    max_bytes: 1 << 30,
+};
+
+/// The directory of usage in the store. No tenant can have this name, so no deletion touches it.
+const USAGE_DIR: &str = "@usage";
+
+/// The tenants of the last changes of tokens and states.
+const NOTICE: ObjectKind = ObjectKind {
+    name: "notice.json",
+    max_bytes: MAX_DOCUMENT_BYTES,
+};
+
+/// The random id of the store.
+const ID: ObjectKind = ObjectKind {
+    name: "id.txt",
+    max_bytes: 64,
+};
+
+/// One of the files or objects that a tenant can have.
+#[derive(Clone, Copy, Debug)]
+struct ObjectKind {
+    name: &'static str,
+    /// Longer ones were not written by spanmill.
+    max_bytes: usize,
+}
+
+/// A store with conditional writes: a write succeeds only if the stored version is the expected
+/// one.
+#[derive(Clone, Debug)]
+pub struct Store {
+    client: Client,
+    /// Whether a live node has another store than this one. Clones share it.
+    differs: Arc<AtomicBool>,
+}
+
+/// The client of a store's backend.
+#[derive(Clone, Debug)]
+enum Client {
+    /// A local directory.
+    Directory(DirectoryStore),
+    /// A bucket of an object store.
+    Bucket(BucketStore),
+}
+
+/// The stored settings of a tenant.
+#[derive(Clone, Debug)]
+pub struct Stored {
+    /// The content.
+    pub bytes: Bytes,
+    /// The version of the content.
+    pub version: Version,
+    /// The version as the object store knows it.
+    revision: Option<UpdateVersion>,
+}
+
+/// A failed write.
+#[derive(Debug)]
+pub enum PutError {
+    /// Another writer changed the object since it was read.
+    Changed,
+    /// The store failed. It is unknown whether it wrote the object.
+    Store(StoreError),
+}
+
+impl From<StoreError> for PutError {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
+    }
+}
+
+impl From<Client> for Store {
+    fn from(client: Client) -> Self {
+        Self {
+            client,
+            differs: Arc::default(),
+        }
+    }
+}
+
+impl Stored {
+    fn new(bytes: Bytes, revision: Option<UpdateVersion>) -> Self {
+        Self {
+            version: Version::of(&bytes),
+            bytes,
+            revision,
+        }
+    }
+}
+
+impl Store {
+    /// Creates the client of a store, without connecting. `default_directory` is used if no path is
+    /// configured for a local store.
+    ///
+    /// # Errors
+    ///
+    /// Invalid settings.
+    pub fn new(config: &StoreConfig, default_directory: &Path) -> Result<Self, StoreError> {
+        let (store, prefix) = match config.backend {
+            Backend::Local => {
+                let path = match config.local.path.as_os_str().is_empty() {
+                    true => default_directory,
+                    false => &config.local.path,
+                };
+                return Ok(Client::Directory(DirectoryStore::new(path)).into());
+            }
+            Backend::Gcs => (
+                bucket_clients::gcs(&config.gcs, TIMEOUT),
+                &config.gcs.prefix,
+            ),
+            Backend::S3 => (bucket_clients::s3(&config.s3, TIMEOUT), &config.s3.prefix),
+            Backend::Azure => (
+                bucket_clients::azure(&config.azure, TIMEOUT),
+                &config.azure.prefix,
+            ),
+        };
+        Self::in_bucket(store.map_err(StoreError::Object)?, prefix)
+    }
+
+    /// Creates a store below a prefix of a bucket.
+    ///
+    /// # Errors
+    ///
+    /// An invalid prefix.
+    pub fn in_bucket(bucket: Arc<dyn ObjectStore>, prefix: &str) -> Result<Self, StoreError> {
+        Ok(Client::Bucket(BucketStore::new(bucket, prefix)?).into())
+    }
+
+    /// Records whether a live node has another store than this one, and returns the previous value.
+    pub fn set_differs(&self, differs: bool) -> bool {
+        self.differs.swap(differs, Ordering::Relaxed)
+    }
+
+    /// Checks that all live nodes have this store. Each write does that itself. Reads do not, because polls go on.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::NotShared`].
+    pub fn check_shared(&self) -> Result<(), StoreError> {
+        match self.differs.load(Ordering::Relaxed) {
+            true => Err(StoreError::NotShared("some nodes".to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the same store for the operator's records instead of tenants' own settings.
+    pub fn of_records(&self) -> Self {
+        let mut store = self.clone();
+        match &mut store.client {
+            Client::Directory(directory) => directory.kind = RECORD,
+            Client::Bucket(objects) => objects.kind = RECORD,
+        }
+        store
+    }
+
+    /// Returns the same store for usage.
+    pub fn of_usage(self) -> Self {
+        self.below(USAGE_DIR, USAGE)
+    }
+
+    /// Returns the same store for the notice about accounts.
+    pub fn of_notice(self) -> Self {
+        self.below("@notice", NOTICE)
+    }
+
+    /// Returns the same store for its id, which can be written while stores differ.
+    pub fn of_id(self) -> Self {
+        Self::from(self.client).below("@id", ID)
+    }
+
+    fn below(mut self, name: &str, kind: ObjectKind) -> Self {
+        match &mut self.client {
+            Client::Directory(directory) => {
+                directory.kind = kind;
+                directory.root.push(name);
+            }
+            Client::Bucket(objects) => {
+                objects.kind = kind;
+                objects.root = objects.root.clone().join(name);
+            }
+        }
+        self
+    }
+
+    /// Removes an object that has no writers any more.
+    ///
+    /// # Errors
+    ///
+    /// If the store fails.
+    pub async fn remove(&self, key: &TenantId) -> Result<(), StoreError> {
+        match &self.client {
+            Client::Directory(directory) => {
+                let (directory, key) = (directory.clone(), key.clone());
+                blocking(move || directory.remove(&key)).await
+            }
+            Client::Bucket(objects) => objects.remove(key).await,
+        }
+    }
+
+    /// Checks that the store rejects a write if its condition is false. A store that does not
+    /// respond passes the check.
+    ///
+    /// # Errors
+    ///
+    /// [`StoreError::Unconditional`] if the store writes anyway.
+    pub async fn confirm(&self) -> Result<(), StoreError> {
+        match &self.client {
+            Client::Directory(_) => Ok(()),
+            Client::Bucket(objects) => objects.confirm().await,
+        }
+    }
+
+    /// Lists the tenants with stored settings, each with a tag that changes whenever its settings
+    /// do.
+    ///
+    /// # Errors
+    ///
+    /// If the store cannot be read.
+    pub async fn list(&self) -> Result<Vec<(TenantId, String)>, StoreError> {
+        match &self.client {
+            Client::Directory(directory) => {
+                let directory = directory.clone();
+                blocking(move || directory.list()).await
+            }
+            Client::Bucket(objects) => objects.list().await,
+        }
+    }
+
+    /// Returns the stored settings of a tenant.
+    ///
+    /// # Errors
+    ///
+    /// If the store cannot be read.
+    pub async fn get(&self, tenant: &TenantId) -> Result<Option<Stored>, StoreError> {
+        match &self.client {
+            Client::Directory(directory) => {
+                let (directory, tenant) = (directory.clone(), tenant.clone());
+                blocking(move || directory.get(&tenant)).await
+            }
+            Client::Bucket(objects) => objects.get(tenant).await,
+        }
+    }
+
+    /// Replaces what is stored for a tenant, if that is still `before`. `bytes` must never have
+    /// been stored before.
+    ///
+    /// If canceled, the write may have happened or not.
+    ///
+    /// # Errors
+    ///
+    /// [`PutError::Changed`] if another writer was faster.
+    pub async fn put(
+        &self,
+        tenant: &TenantId,
+        before: Option<&Stored>,
+        bytes: Bytes,
+    ) -> Result<(), PutError> {
+        self.check_shared()?;
+        match &self.client {
+            Client::Directory(directory) => {
+                let (directory, tenant) = (directory.clone(), tenant.clone());
+                let before = before.map(|before| before.version.clone());
+                blocking(move || Ok(directory.put(&tenant, before.as_ref(), &bytes))).await?
+            }
+            Client::Bucket(objects) => objects.put(tenant, before, bytes).await,
+        }
+    }
+}
+
+/// Rejects a file or object that is longer than any that spanmill writes.
+fn check_length(length: u64, limit: usize) -> Result<(), StoreError> {
+    match length > limit as u64 {
+        true => Err(StoreError::TooLong { length, limit }),
+        false => Ok(()),
+    }
+}
+
+/// Runs blocking file access on a thread for blocking work.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    match spawn_blocking(work).await {
+        Ok(result) => result,
+        // The task panicked, or the runtime is shutting down.
+        Err(error) => Err(StoreError::File {
+            path: "store of overrides".to_owned(),
+            source: std::io::Error::other(error),
+        }),
+    }
+}
+
+/// Waits before an attempt to write, for a random time that grows with each conflict.
+pub async fn back_off(attempt: u32) {
+    if attempt > 0 {
+        sleep(Duration::from_millis(rand::random_range(
+            0..20 * u64::from(attempt),
+        )))
+        .await;
+    }
+}

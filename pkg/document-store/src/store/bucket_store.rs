@@ -1,0 +1,222 @@
+//! Stores tenants' settings in a bucket: one object per tenant, changed by conditional writes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use model::TenantId;
+use object_store::path::Path;
+use object_store::{
+    Error, GetOptions, ObjectStore, PutMode, PutOptions, PutPayload, UpdateVersion,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::StoreError;
+use crate::store::{OWN_SETTINGS, ObjectKind, PutError, Stored, check_length};
+
+/// The part of an object's name before the tenant, as in Tempo.
+const BLOCK: &str = "overrides";
+
+/// Name of the object for the check of conditional writes. The objects of tenants are one level deeper.
+const PROBE: &str = "conditional-writes";
+
+/// Timeout of that check. If the store does not respond, the first read reports it.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout for reading or writing an object, including retries.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long a write is repeated while the object is unchanged. Google Cloud Storage and R2 allow one
+/// write a second to an object, and the client's own retries can end sooner:
+/// <https://developers.cloudflare.com/r2/platform/limits/>.
+const REPEAT_WRITE_FOR: Duration = Duration::from_secs(2);
+
+/// The pause before a write is repeated.
+const REPEAT_WRITE_PAUSE: Duration = Duration::from_millis(200);
+
+/// Timeout for listing all objects.
+const LIST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A bucket as a store.
+#[derive(Clone, Debug)]
+pub(crate) struct BucketStore {
+    store: Arc<dyn ObjectStore>,
+    pub(super) root: Path,
+    pub(super) kind: ObjectKind,
+}
+
+impl BucketStore {
+    /// Creates a store below a prefix of a bucket.
+    ///
+    /// # Errors
+    ///
+    /// If the prefix is not valid in object names.
+    pub(crate) fn new(store: Arc<dyn ObjectStore>, prefix: &str) -> Result<Self, StoreError> {
+        let prefix = prefix.trim_matches('/');
+        let root = match prefix {
+            "" => Path::parse(BLOCK),
+            prefix => Path::parse(format!("{prefix}/{BLOCK}")),
+        };
+        let root = root.map_err(|source| StoreError::Object(Error::InvalidPath { source }))?;
+        Ok(Self {
+            store,
+            root,
+            kind: OWN_SETTINGS,
+        })
+    }
+
+    /// Implements [`super::Store::confirm`]: tries to replace a version that never existed, and to
+    /// create an object that exists.
+    ///
+    /// MinIO before September 2025 ignores `If-Match` if the object does not exist. So the first
+    /// attempt may create it, and only the second one counts. The object is never removed, because
+    /// another process may be running the same check.
+    pub(crate) async fn confirm(&self) -> Result<(), StoreError> {
+        let never = UpdateVersion {
+            e_tag: Some("\"0\"".to_owned()),
+            version: Some("1".to_owned()),
+        };
+        let path = self.root.clone().join(PROBE);
+        let put = async |mode| {
+            let options = PutOptions::from(mode);
+            let put = self.store.put_opts(&path, PutPayload::new(), options);
+            put.await.is_ok()
+        };
+        let is_unconditional = async {
+            let update = || put(PutMode::Update(never.clone()));
+            (update().await && update().await)
+                || (put(PutMode::Create).await && put(PutMode::Create).await)
+        };
+        match timeout(CONFIRM_TIMEOUT, is_unconditional).await {
+            Ok(true) => Err(StoreError::Unconditional),
+            Ok(false) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Implements [`super::Store::list`].
+    pub(crate) async fn list(&self) -> Result<Vec<(TenantId, String)>, StoreError> {
+        let listing = async {
+            let mut objects = self.store.list(Some(&self.root));
+            let mut found = Vec::new();
+            while let Some(object) = objects.try_next().await.map_err(StoreError::Object)? {
+                if let Some(tenant) = self.tenant_of(&object.location) {
+                    let tag = object.e_tag.unwrap_or_default();
+                    let version = object.version.unwrap_or_default();
+                    let tag_and_time = format!("{tag} {version} {}", object.last_modified);
+                    found.push((tenant, tag_and_time));
+                }
+            }
+            Ok(found)
+        };
+        with_timeout(LIST_TIMEOUT, listing).await
+    }
+
+    /// Implements [`super::Store::get`].
+    pub(crate) async fn get(&self, tenant: &TenantId) -> Result<Option<Stored>, StoreError> {
+        let path = self.path_of(tenant)?;
+        let reading = async {
+            let object = match self.store.get_opts(&path, GetOptions::default()).await {
+                Err(Error::NotFound { .. }) => return Ok(None),
+                object => object.map_err(StoreError::Object)?,
+            };
+            check_length(object.meta.size, self.kind.max_bytes)?;
+            let revision = UpdateVersion {
+                e_tag: object.meta.e_tag.clone(),
+                version: object.meta.version.clone(),
+            };
+            let bytes = object.bytes().await.map_err(StoreError::Object)?;
+            Ok(Some(Stored::new(bytes, Some(revision))))
+        };
+        with_timeout(TIMEOUT, reading).await
+    }
+
+    /// Implements [`super::Store::put`].
+    pub(crate) async fn put(
+        &self,
+        tenant: &TenantId,
+        before: Option<&Stored>,
+        bytes: Bytes,
+    ) -> Result<(), PutError> {
+        let path = self.path_of(tenant)?;
+        let mode = match before.and_then(|before| before.revision.clone()) {
+            Some(revision) => PutMode::Update(revision),
+            None => PutMode::Create,
+        };
+        let start = Instant::now();
+        loop {
+            let options = PutOptions::from(mode.clone());
+            let payload = PutPayload::from_bytes(bytes.clone());
+            let writing = async {
+                let written = self.store.put_opts(&path, payload, options).await;
+                written.map(drop).map_err(StoreError::Object)
+            };
+            let Err(error) = with_timeout(TIMEOUT, writing).await else {
+                return Ok(());
+            };
+            let stored = self.get(tenant).await;
+            // An attempt that seemed to fail may have written the object. The retry then finds a
+            // changed version, which is this write.
+            if matches!(&stored, Ok(Some(stored)) if stored.bytes == bytes) {
+                return Ok(());
+            }
+            match (&error, stored) {
+                (
+                    StoreError::Object(Error::AlreadyExists { .. } | Error::Precondition { .. }),
+                    _,
+                ) => {
+                    return Err(PutError::Changed);
+                }
+                // The client reports 429 and 503 in this variant, without their status.
+                (StoreError::Object(Error::Generic { .. }), Ok(stored)) => {
+                    // A store may check its rate limit before the condition.
+                    if stored.map(|it| it.version).as_ref() != before.map(|it| &it.version) {
+                        return Err(PutError::Changed);
+                    }
+                    if start.elapsed() >= REPEAT_WRITE_FOR {
+                        return Err(error.into());
+                    }
+                }
+                _ => return Err(error.into()),
+            }
+            sleep(REPEAT_WRITE_PAUSE).await;
+        }
+    }
+
+    /// Implements [`super::Store::remove`].
+    pub(crate) async fn remove(&self, key: &TenantId) -> Result<(), StoreError> {
+        use object_store::ObjectStoreExt as _;
+        let path = self.path_of(key)?;
+        let removing = async {
+            match self.store.delete(&path).await {
+                Err(Error::NotFound { .. }) => Ok(()),
+                removed => removed.map_err(StoreError::Object),
+            }
+        };
+        with_timeout(TIMEOUT, removing).await
+    }
+
+    /// Returns the path of a tenant's object. Tenant ids need no escaping.
+    fn path_of(&self, tenant: &TenantId) -> Result<Path, StoreError> {
+        Path::parse(format!("{}/{tenant}/{}", self.root, self.kind.name))
+            .map_err(|source| StoreError::Object(Error::InvalidPath { source }))
+    }
+
+    fn tenant_of(&self, path: &Path) -> Option<TenantId> {
+        let rest = path.as_ref().strip_prefix(self.root.as_ref())?;
+        let (tenant, file) = rest.strip_prefix('/')?.split_once('/')?;
+        (file == self.kind.name).then(|| TenantId::parse(tenant).ok())?
+    }
+}
+
+async fn with_timeout<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    timeout(limit, work)
+        .await
+        .unwrap_or(Err(StoreError::TimedOut))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,99 @@
+//! The accounts in force on this node. Requests never wait for the store.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fmt;
+use std::sync::OnceLock;
+
+use model::TenantId;
+use parking_lot::{Mutex, RwLock};
+
+use crate::accounts::{Account, StoredToken};
+
+type Observer = Box<dyn Fn(&TenantId, &[StoredToken]) + Send + Sync>;
+
+/// The accounts of all tenants.
+#[derive(Default)]
+pub struct Accounts {
+    /// Locked while the observer runs, so that it gets the changes in their order.
+    by_tenant: Mutex<BTreeMap<TenantId, Account>>,
+    /// Has a lock of its own, so that pushes do not wait for a list of all tenants.
+    suspended: RwLock<HashSet<TenantId>>,
+    observer: OnceLock<Observer>,
+}
+
+impl Accounts {
+    /// Returns the tenants that have an account, sorted.
+    pub fn tenants(&self) -> Vec<TenantId> {
+        self.by_tenant.lock().keys().cloned().collect()
+    }
+
+    /// Returns whether a tenant has an account.
+    pub fn has(&self, tenant: &TenantId) -> bool {
+        self.by_tenant.lock().contains_key(tenant)
+    }
+
+    /// Returns whether a tenant is suspended.
+    pub fn is_suspended(&self, tenant: &TenantId) -> bool {
+        self.suspended.read().contains(tenant)
+    }
+
+    /// Returns whether any tenant is suspended.
+    pub fn has_suspended(&self) -> bool {
+        !self.suspended.read().is_empty()
+    }
+
+    /// Calls a function with the tokens of each tenant, now and after each change. They can include expired ones.
+    /// A process has one observer: the first.
+    pub fn observe_tokens(
+        &self,
+        observer: impl Fn(&TenantId, &[StoredToken]) + Send + Sync + 'static,
+    ) {
+        let by_tenant = self.by_tenant.lock();
+        let observer = self.observer.get_or_init(|| Box::new(observer));
+        for (tenant, account) in by_tenant.iter() {
+            observer(tenant, &account.tokens);
+        }
+    }
+
+    /// Returns the last valid account of a tenant.
+    pub(crate) fn get(&self, tenant: &TenantId) -> Option<Account> {
+        self.by_tenant.lock().get(tenant).cloned()
+    }
+
+    /// Replaces the account of a tenant. Returns whether it has changed.
+    pub(crate) fn set(&self, tenant: &TenantId, account: Option<Account>) -> bool {
+        let mut by_tenant = self.by_tenant.lock();
+        if by_tenant.get(tenant) == account.as_ref() {
+            return false;
+        }
+        if let Some(observer) = self.observer.get() {
+            let tokens = account.as_ref().map(|it| it.tokens.as_slice());
+            observer(tenant, tokens.unwrap_or_default());
+        }
+        if account.as_ref().is_some_and(|it| it.is_suspended) {
+            self.suspended.write().insert(tenant.clone());
+        } else {
+            self.suspended.write().remove(tenant);
+        }
+        match account {
+            Some(account) => by_tenant.insert(tenant.clone(), account),
+            None => by_tenant.remove(tenant),
+        };
+        true
+    }
+
+    /// Returns all accounts, for the local copy.
+    pub(crate) fn by_id(&self) -> BTreeMap<String, Account> {
+        let by_tenant = self.by_tenant.lock();
+        by_tenant
+            .iter()
+            .map(|(tenant, account)| (tenant.to_string(), account.clone()))
+            .collect()
+    }
+}
+
+impl fmt::Debug for Accounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Accounts").finish_non_exhaustive()
+    }
+}

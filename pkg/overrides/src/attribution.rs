@@ -1,0 +1,62 @@
+//! The author, the reason and the kind of a change, for the history.
+
+use serde::{Deserialize, Serialize};
+use strum::Display;
+
+use crate::error::{UserOverridesError, invalid};
+
+/// Maximum length of a comment in bytes.
+const MAX_COMMENT_BYTES: usize = 1_024;
+
+/// The author of a change and the reason, for the history.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attribution {
+    pub(crate) credential: Option<String>,
+    pub(crate) comment: String,
+    /// The action for the entry of a tenant's own settings.
+    #[serde(skip)]
+    pub(crate) action: Action,
+}
+
+/// The cause of a version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub(crate) enum Action {
+    #[default]
+    Change,
+    /// The layer went back to this version.
+    Rollback(u64),
+    /// The change with this version expired.
+    Expiry(u64),
+    /// A writer without history has stored the tenant's own settings.
+    Found,
+    Create,
+    Suspend,
+    Resume,
+    IssueToken,
+    RotateToken,
+    RevokeToken,
+}
+
+impl Attribution {
+    /// Creates an attribution. `credential` is `None` without authentication.
+    ///
+    /// # Errors
+    ///
+    /// If the comment is too long or has control characters.
+    pub fn new(credential: Option<&str>, comment: &str) -> Result<Self, UserOverridesError> {
+        let comment = comment.trim();
+        if comment.len() > MAX_COMMENT_BYTES || comment.contains(char::is_control) {
+            let message = format!(
+                "must be one line of at most {MAX_COMMENT_BYTES} bytes, without control characters"
+            );
+            return Err(invalid("comment", message));
+        }
+        Ok(Self {
+            credential: credential.map(str::to_owned),
+            comment: comment.to_owned(),
+            action: Action::Change,
+        })
+    }
+}

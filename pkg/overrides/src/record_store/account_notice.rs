@@ -1,0 +1,93 @@
+//! Cache invalidation through the store: one small object names the tenants of the last changes of
+//! tokens and states. So these reach a node within seconds even without gossip.
+
+use std::time::Duration;
+
+use document_store::{PATCH_ATTEMPTS, PutError, Store, StoreError, Stored, back_off, hedged};
+use model::TenantId;
+use telemetry::error_chain;
+use tokio::time::{sleep, timeout};
+
+use super::applied_layer::AppliedLayer;
+use crate::follower::Follower;
+use crate::follower::change_notice::ChangeNotice;
+
+/// The released name of this module in logs and their filters.
+const LOG_TARGET: &str = "spanmill_overrides::operator_overrides::account_notice";
+
+/// The pause between two reads by a node.
+const READ_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Timeout for a write with all its attempts.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum length of the list of tenants, in bytes. A node that has missed more changes has to list the whole store.
+const MAX_BYTES: usize = 16 << 10;
+
+/// The object in the store.
+#[derive(Clone, Debug)]
+pub(crate) struct AccountNotice(Store);
+
+impl AccountNotice {
+    pub(crate) fn new(store: &Store) -> Self {
+        Self(store.clone().of_notice())
+    }
+
+    /// Names a tenant whose record is written. That change stands, so a failure is only logged.
+    pub(crate) async fn add(&self, tenant: &TenantId) {
+        // A write that succeeds twice only names its tenant twice.
+        let written = timeout(WRITE_TIMEOUT, hedged(|| self.write(tenant))).await;
+        if let Err(error) = written.unwrap_or(Err(StoreError::TimedOut)) {
+            let error = error_chain(&error);
+            tracing::warn!(target: LOG_TARGET, %tenant, %error, "cannot announce the change of an account in the store; nodes without gossip apply it at their next poll");
+        }
+    }
+
+    /// Returns the notice, or an empty one if the store fails or is slow.
+    pub(crate) async fn current(&self) -> ChangeNotice {
+        match timeout(READ_INTERVAL, self.read()).await {
+            Ok(Ok((notice, _))) => notice,
+            _ => ChangeNotice::default(),
+        }
+    }
+
+    /// Makes a follower fetch the records that the object names after `seen`. Never returns. Cancel-safe.
+    pub(crate) async fn follow(&self, follower: &Follower<AppliedLayer>, mut seen: ChangeNotice) {
+        loop {
+            sleep(READ_INTERVAL).await;
+            // Polls report a store that fails.
+            if let Ok((notice, _)) = hedged(|| self.read()).await {
+                follower.follow(&seen, &notice);
+                seen = notice;
+            }
+        }
+    }
+
+    pub(crate) async fn read(&self) -> Result<(ChangeNotice, Option<Stored>), StoreError> {
+        let stored = self.0.get(&key()?).await?;
+        let notice = stored
+            .as_ref()
+            .and_then(|it| serde_json::from_slice::<ChangeNotice>(&it.bytes).ok());
+        Ok((notice.unwrap_or_default(), stored))
+    }
+
+    async fn write(&self, tenant: &TenantId) -> Result<(), StoreError> {
+        let key = key()?;
+        for attempt in 0..PATCH_ATTEMPTS {
+            back_off(attempt).await;
+            let (mut notice, stored) = self.read().await?;
+            notice.add_within(tenant, MAX_BYTES);
+            let bytes = serde_json::to_vec(&notice).unwrap_or_default();
+            match self.0.put(&key, stored.as_ref(), bytes.into()).await {
+                Ok(()) => return Ok(()),
+                Err(PutError::Changed) => {}
+                Err(PutError::Store(error)) => return Err(error),
+            }
+        }
+        Err(StoreError::Contended)
+    }
+}
+
+fn key() -> Result<TenantId, StoreError> {
+    TenantId::parse("accounts").map_err(|error| StoreError::Record(error.to_string()))
+}

@@ -1,0 +1,357 @@
+//! Warnings about tenants' settings that are in force, but cannot do what was meant.
+//!
+//! They are part of the snapshot, so `check-config`, the log, the APIs and the attention list show the same ones.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fmt;
+use std::ops::RangeBounds;
+use std::sync::Arc;
+
+use model::TenantId;
+use settings::{Problem, Problems};
+use tenant_config::TenantConfig;
+use tenant_config::validate_tenant::{query_metrics_warning, staleness_warning};
+
+use crate::key_paths::keys;
+use crate::layer::{ALL_TENANTS, Layer, path_in_process_block};
+use crate::layer_stack::{LayerName, NamedLayer, deciding_entry};
+use crate::likely_mistakes;
+use crate::snapshot::{Snapshot, inherited_headers, merged};
+
+/// The released name of this module in logs and their filters.
+const LOG_TARGET: &str = "spanmill_overrides::setting_warnings";
+
+/// Maximum number of warnings that one change writes to the log.
+const LOGGED_WARNINGS: usize = 100;
+
+const NOT_ALL_TENANTS: &str = r#"in the API, "*" is one tenant with that name, and no other tenant gets these settings; unset them, and write them below "*" in the runtime file"#;
+
+/// A setting that is in force, but probably does not do what was meant. A tenant may only see those of the
+/// layer [`LayerName::Api`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SettingWarning {
+    /// The tenant, if its entry or its stored document has the setting.
+    pub tenant: Option<TenantId>,
+    /// The plan, if it has the setting.
+    pub plan: Option<String>,
+    /// The layer that has the setting.
+    pub layer: LayerName,
+    /// Dotted path from the top of the file or document; may be empty.
+    pub path: String,
+    /// File, line and column; `None` for stored documents, and for an earlier version of a rejected entry.
+    pub place: Option<String>,
+    /// The effect of the setting, and the right spelling.
+    pub message: String,
+}
+
+/// The warnings of a snapshot.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Warnings {
+    /// The warnings about the layers that tenants share.
+    shared: Arc<[SettingWarning]>,
+    /// The further ones of each tenant that has any.
+    tenants: BTreeMap<TenantId, Arc<[SettingWarning]>>,
+}
+
+/// The layers of a tenant or of a plan, weakest first, and the names for their paths.
+struct Subject<'a> {
+    tenant: Option<&'a TenantId>,
+    plan: Option<&'a str>,
+    layers: Vec<NamedLayer<'a>>,
+}
+
+impl SettingWarning {
+    /// Returns what identifies the warning. Its place does not, because lines move when the file is edited.
+    pub(crate) fn identity(&self) -> (Option<&TenantId>, LayerName, &str, &str) {
+        (self.tenant.as_ref(), self.layer, &self.path, &self.message)
+    }
+}
+
+impl fmt::Display for SettingWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(place) = &self.place {
+            write!(f, "{place}: ")?;
+        }
+        f.write_str(&Problem::new(&self.path, &self.message).summary())
+    }
+}
+
+impl Warnings {
+    /// Finds the warnings of the layers that tenants share.
+    ///
+    /// # Errors
+    ///
+    /// As [`merged`].
+    pub(crate) fn of_shared_layers(snapshot: &Snapshot) -> Result<Self, Problems> {
+        let stack = &snapshot.layers;
+        let everyone = Subject::of(snapshot, None);
+        let base = everyone.below(LayerName::Plan);
+        let mut found = Vec::new();
+        for &(name, layer) in &base {
+            found.extend(everyone.in_layer((name, layer), &everyone.below(name)));
+        }
+        found.extend(everyone.conflicts(&snapshot.default));
+        found.extend(everyone.sent_metrics(LayerName::BuiltIn..LayerName::Plan, &snapshot.default));
+        let plans = stack.plans.iter();
+        for (name, layer) in
+            plans.filter(|(name, _)| !snapshot.rejections.removed_plans.contains(*name))
+        {
+            let layer = (LayerName::Plan, layer.as_ref());
+            let plan = Subject {
+                tenant: None,
+                plan: Some(name),
+                layers: [base.as_slice(), &[layer]].concat(),
+            };
+            found.extend(plan.in_layer(layer, &base));
+            let config = merged(&plan.layers)?.into();
+            found.extend(plan.headers(&config));
+            found.extend(plan.sent_metrics(LayerName::Plan.., &config));
+        }
+        Ok(Self {
+            shared: found.into(),
+            tenants: BTreeMap::new(),
+        })
+    }
+
+    /// Returns the warnings without those of single tenants.
+    pub(crate) fn without_tenants(&self) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            tenants: BTreeMap::new(),
+        }
+    }
+
+    /// Returns whether the shared layers have the same warnings in both.
+    pub(crate) fn has_same_shared(&self, other: &Self) -> bool {
+        let [own, other] = [self, other].map(|all| all.shared.iter().map(SettingWarning::identity));
+        own.eq(other)
+    }
+
+    /// Logs the warnings that `logged` does not have.
+    pub(crate) fn log_new(&self, logged: &Self) {
+        let lists = self.tenants.iter().map(|(tenant, now)| {
+            let before = logged.tenants.get(tenant);
+            (now, before)
+        });
+        let (mut seen, mut new) = (HashSet::new(), Vec::new());
+        for (now, before) in std::iter::once((&self.shared, Some(&logged.shared))).chain(lists) {
+            if before.is_some_and(|before| Arc::ptr_eq(before, now)) {
+                continue;
+            }
+            let before = before.into_iter().flat_map(|before| before.iter());
+            seen.extend(before.map(SettingWarning::identity));
+            new.extend(now.iter().filter(|warning| seen.insert(warning.identity())));
+        }
+        for warning in new.iter().take(LOGGED_WARNINGS) {
+            tracing::warn!(
+                target: LOG_TARGET,
+                tenant = warning.tenant.as_ref().map(TenantId::as_str),
+                layer = %warning.layer,
+                warning = warning.to_string(),
+                "a setting may not do what was meant"
+            );
+        }
+        if new.len() > LOGGED_WARNINGS {
+            let more = new.len() - LOGGED_WARNINGS;
+            tracing::warn!(target: LOG_TARGET, more, "further settings may not do what was meant");
+        }
+    }
+
+    fn of_tenant(&self, tenant: &TenantId) -> &[SettingWarning] {
+        self.tenants.get(tenant).map_or(&[], AsRef::as_ref)
+    }
+}
+
+impl Snapshot {
+    /// Returns the warnings that affect a tenant, or all warnings.
+    pub(crate) fn setting_warnings(&self, only: Option<&TenantId>) -> Vec<SettingWarning> {
+        let Warnings { shared, tenants } = self.found_warnings.as_ref();
+        let mut all = Vec::from_iter(shared.iter());
+        if let Some(tenant) = only {
+            let plan = self.layers.plan(only);
+            all.retain(|warning| warning.plan.is_none() || warning.plan.as_deref() == plan);
+            all.extend(self.found_warnings.of_tenant(tenant));
+        } else {
+            all.extend(tenants.values().flat_map(|warnings| warnings.iter()));
+        }
+        // Each tenant of a plan can have the same warning about it.
+        let mut seen = HashSet::new();
+        all.retain(|&warning| seen.insert(warning.identity()));
+        let with_valid_place = |warning: &SettingWarning| SettingWarning {
+            place: (warning.place.clone()).filter(|_| !self.is_from_earlier_file(warning)),
+            ..warning.clone()
+        };
+        all.into_iter().map(with_valid_place).collect()
+    }
+
+    /// Finds the warnings of a tenant, after its settings have been merged.
+    pub(crate) fn find_warnings(&mut self, tenant: &TenantId) {
+        let subject = Subject::of(self, Some(tenant));
+        let mut found = Vec::new();
+        for &(name, layer) in &subject.layers {
+            if name < LayerName::Tenant {
+                continue;
+            }
+            let about_id = id_warning(tenant, (name, layer));
+            found.extend(about_id.map(|problem| subject.warning((name, layer), problem)));
+            let mut below = subject.below(name);
+            if let Some(plan) = self.layers.deselected_plan(tenant, (name, layer)) {
+                below.retain(|(name, _)| *name != LayerName::Plan);
+                below.push((LayerName::Plan, plan));
+                below.sort_by_key(|(name, _)| *name);
+            }
+            found.extend(subject.in_layer((name, layer), &below));
+        }
+        found.extend(subject.conflicts(self.for_tenant(tenant)));
+        found.extend(subject.headers(self.for_tenant(tenant)));
+        found.extend(subject.sent_metrics(LayerName::Tenant.., self.for_tenant(tenant)));
+        found.retain(|warning| !self.found_warnings.shared.contains(warning));
+        if found != self.found_warnings.of_tenant(tenant) {
+            let tenants = &mut Arc::make_mut(&mut self.found_warnings).tenants;
+            match found.is_empty() {
+                true => tenants.remove(tenant),
+                false => tenants.insert(tenant.clone(), found.into()),
+            };
+        }
+    }
+
+    /// Returns whether a tenant has no warnings, and can only get any by a change of the layers that apply to it.
+    pub(crate) fn stays_without_warnings(&self, tenant: &TenantId) -> bool {
+        let deselects_plan = |layer: &Layer| layer.plan.as_deref() == Some("");
+        let mut layers = self.layers.named(Some(tenant));
+        self.found_warnings.of_tenant(tenant).is_empty()
+            && !layers.any(|(name, layer)| name >= LayerName::Tenant && deselects_plan(layer))
+    }
+
+    fn is_from_earlier_file(&self, warning: &SettingWarning) -> bool {
+        let rejections = &self.rejections;
+        warning.layer >= LayerName::Everyone
+            && (!rejections.file.is_empty()
+                || (warning.plan.iter()).any(|plan| rejections.plans.contains_key(plan))
+                || (warning.tenant.iter()).any(|tenant| rejections.tenants.contains_key(tenant)))
+    }
+}
+
+impl<'a> Subject<'a> {
+    fn of(snapshot: &'a Snapshot, tenant: Option<&'a TenantId>) -> Self {
+        Self {
+            tenant,
+            plan: snapshot.layers.plan(tenant),
+            layers: snapshot.layers.named(tenant).collect(),
+        }
+    }
+
+    fn below(&self, above: LayerName) -> Vec<NamedLayer<'a>> {
+        let layers = self.layers.iter().copied();
+        layers.filter(|(name, _)| *name < above).collect()
+    }
+
+    /// Returns the likely mistakes of one layer.
+    fn in_layer(&self, layer: NamedLayer<'_>, below: &[NamedLayer<'_>]) -> Vec<SettingWarning> {
+        let below = Vec::from_iter(below.iter().map(|(_, layer)| *layer));
+        // A shared layer has other layers above it for each tenant.
+        let found = if self.tenant.is_some() {
+            let above = self.layers.iter().filter(|(name, _)| *name > layer.0);
+            let above = Vec::from_iter(above.map(|(_, layer)| *layer));
+            likely_mistakes::between(layer.1, &below, &above)
+        } else {
+            likely_mistakes::in_layer(layer.1, &below)
+        };
+        let found = found.into_iter();
+        found.map(|problem| self.warning(layer, problem)).collect()
+    }
+
+    /// Returns the warnings about two settings that do not fit together. Each is about the one in the stronger layer.
+    fn conflicts(&self, config: &TenantConfig) -> Vec<SettingWarning> {
+        let checks = [
+            (
+                staleness_warning(config),
+                [
+                    "metrics_generator.registry.stale_duration",
+                    "metrics_generator.collection_interval",
+                ],
+            ),
+            (
+                query_metrics_warning(config),
+                [
+                    "metrics_generator.processor.queries",
+                    "metrics_generator.processors",
+                ],
+            ),
+        ];
+        let located = checks.into_iter().filter_map(|(message, paths)| {
+            let message = message?;
+            let (layer, path) = self.layers.iter().rev().find_map(|layer| {
+                let is_set = |path: &&str| deciding_entry(layer.1.node(), &keys(path)).is_some();
+                Some((*layer, paths.into_iter().find(is_set)?))
+            })?;
+            Some(self.warning(layer, Problem::new(path, message)))
+        });
+        located.collect()
+    }
+
+    /// Returns the warnings about the rules of the destinations in some layers, so that shared rules are not
+    /// compiled again for each tenant.
+    fn sent_metrics(
+        &self,
+        names: impl RangeBounds<LayerName>,
+        config: &TenantConfig,
+    ) -> Vec<SettingWarning> {
+        let mut found = Vec::new();
+        for &layer in self.layers.iter().filter(|(name, _)| names.contains(name)) {
+            let problems = likely_mistakes::in_sent_metrics(layer.1, config).into_iter();
+            found.extend(problems.map(|problem| self.warning(layer, problem)));
+        }
+        found
+    }
+
+    fn headers(&self, config: &TenantConfig) -> Vec<SettingWarning> {
+        let found = inherited_headers::warnings(&self.layers, config).into_iter();
+        found
+            .map(|(layer, problem)| self.warning(layer, problem))
+            .collect()
+    }
+
+    /// Converts a problem whose path starts at a layer.
+    fn warning(&self, (name, layer): NamedLayer<'_>, problem: Problem) -> SettingWarning {
+        let tenant = self.tenant.filter(|_| name >= LayerName::Tenant);
+        let plan = self.plan.filter(|_| name == LayerName::Plan);
+        let above = match name {
+            LayerName::Defaults => "overrides.defaults".to_owned(),
+            LayerName::Everyone => format!("overrides.{ALL_TENANTS}"),
+            LayerName::Plan => format!("plans.{}", plan.unwrap_or_default()),
+            LayerName::Tenant => format!("overrides.{}", tenant.map_or("", TenantId::as_str)),
+            LayerName::BuiltIn | LayerName::Process | LayerName::Operator | LayerName::Api => {
+                String::new()
+            }
+        };
+        let place = problem.place.as_ref();
+        let place = place.unwrap_or_else(|| layer.node().locate(&problem.path));
+        let path = match name {
+            LayerName::Process => path_in_process_block(&problem.path),
+            _ => problem.path.clone(),
+        };
+        let parts = [above.as_str(), &path].into_iter();
+        SettingWarning {
+            tenant: tenant.cloned(),
+            plan: plan.map(str::to_owned),
+            layer: name,
+            path: Vec::from_iter(parts.filter(|part| !part.is_empty())).join("."),
+            place: (name < LayerName::Operator).then(|| place.to_string()),
+            message: problem.message,
+        }
+    }
+}
+
+/// Returns the warning about the id under which a tenant's layer was written.
+fn id_warning(tenant: &TenantId, (name, layer): NamedLayer<'_>) -> Option<Problem> {
+    // Removing or expiring all stored settings leaves an empty document, and has to end the warning.
+    if name > LayerName::Tenant && layer.node().entries().is_empty() {
+        return None;
+    }
+    let message = match tenant.as_str() {
+        ALL_TENANTS => NOT_ALL_TENANTS.to_owned(),
+        id => likely_mistakes::in_tenant_id(id)?,
+    };
+    Some(Problem::new("", message))
+}
