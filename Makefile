@@ -12,6 +12,8 @@ VENV       := $(CURDIR)/.venv
 NODE       := $(CURDIR)/integration/node
 LINT       := $(CURDIR)/.ci/lint
 LOCKED     := $(if $(CI),--locked)
+# macOS has no nproc.
+CPUS        = $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 
 CARGO_ZIGBUILD_VERSION := 0.24.1
 ZIGLANG_VERSION        := 0.17.1
@@ -41,7 +43,7 @@ programs test-programs clippy: export MALLOC_CONF ?= thp:always,metadata_thp:alw
 # One call for all programs: separate calls would enable different features of shared dependencies, and build
 # them again. Two more jobs than CPUs let the app crate start while large crates are still compiled.
 # The only default feature is Kafka, whose C libraries take minutes to build.
-programs: export CARGO_BUILD_JOBS ?= $(shell echo $$(($$(nproc) + 2)))
+programs: export CARGO_BUILD_JOBS ?= $(shell echo $$(($(CPUS) + 2)))
 programs:
 	cargo build --profile quick $(LOCKED) --no-default-features -p spanmill -p spanmillctl -p spangen
 
@@ -125,7 +127,7 @@ tools: test-tools $(VENV)/.lint-installed $(LINT)/node_modules/.installed ## Get
 	@$(FETCH) actionlint || true
 
 # Test slots. Busy tests take two (.config/nextest.toml).
-TEST_THREADS ?= $(shell echo $$((2 * $$(nproc) + 4)))
+TEST_THREADS ?= $(shell echo $$((2 * $(CPUS) + 4)))
 TEST_PROFILE := default
 RUN_TESTS     = SPANMILL_BIN_DIR=$(TARGET_DIR)/debug NEXTEST_TEST_THREADS=$(TEST_THREADS) \
   integration/run-tests.sh --workspace $(LOCKED)
@@ -266,7 +268,7 @@ fuzz: ## Fuzz every decoder for FUZZ_SECONDS (60), one on each core.
 	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/integration/fuzz/rustc.sh \
 	  cargo build $(LOCKED) --workspace --features spanmill-fuzz/fuzz --examples \
 	    $(foreach target,$(FUZZ_TARGETS),--bin $(notdir $(target)))
-	@$(MAKE) --no-print-directory --jobs="$$(nproc)" --output-sync $(FUZZ_TARGETS:%=fuzz/%)
+	@$(MAKE) --no-print-directory --jobs="$(CPUS)" --output-sync $(FUZZ_TARGETS:%=fuzz/%)
 
 # Additional inputs for a target.
 fuzz/otlp/view: BEGIN := integration/testdata/conformance/inputs

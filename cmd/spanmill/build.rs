@@ -26,7 +26,8 @@ fn main() {
     println!("cargo::rustc-env=SPANMILL_COMMIT={commit}");
     let level = env::var("OPT_LEVEL").unwrap_or_default();
     println!("cargo::rustc-env=SPANMILL_OPT_LEVEL={level}");
-    if env::var_os("CARGO_FEATURE_KAFKA").is_some() {
+    let is_linux = env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux");
+    if is_linux && env::var_os("CARGO_FEATURE_KAFKA").is_some() {
         // See docs/internals/adr/0054-librdkafka.md. Only the final program can pass arguments to the linker.
         for function in ["rd_slice_narrow_relative", "rd_gz_decompress"] {
             println!("cargo::rustc-link-arg-bins=-Wl,--wrap={function}");

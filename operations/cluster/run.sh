@@ -10,7 +10,7 @@
 # and data. SPANMILL_BIN_DIR is the directory of spanmill, spanmillctl and spangen;
 # SPANMILL_PROMETHEUS is the Prometheus program, by default from the PATH.
 #
-# Works on Linux only, because other systems have no loopback addresses besides 127.0.0.1.
+# Tested on Linux only. macOS needs an alias for each loopback address: see docs/get-started/install.md.
 set -euo pipefail
 # Gives each process its own group, so that Ctrl-C reaches only this script, which stops the others in
 # order.
@@ -55,7 +55,7 @@ done
 binaries=${SPANMILL_BIN_DIR:?must be the directory of spanmill, spanmillctl and spangen}
 binaries=$(cd "$binaries" && pwd)
 prometheus=$(command -v "${SPANMILL_PROMETHEUS:-prometheus}") || fail "run.sh needs Prometheus: 'make cluster' fetches it"
-prometheus=$(realpath --no-symlinks "$prometheus")
+[[ $prometheus == /* ]] || prometheus=$PWD/$prometheus
 
 # The other cluster would answer the checks for readiness, and this script would stop it if they share a directory.
 if responds "http://$prometheus_address/-/healthy"; then
@@ -128,11 +128,19 @@ write_start() { # NAME COMMAND...
   chmod +x "$directory/$1/start"
 }
 
+working_directory() { # PID
+  if [ -d /proc/self ]; then
+    readlink "/proc/$1/cwd"
+  else
+    lsof -a -p "$1" -d cwd -Fn | sed -n 's/^n//p'
+  fi
+}
+
 # Prints the process id of a program that is running, and fails otherwise.
 running() { # NAME
   local pid
   pid=$(cat "$directory/$1/pid" 2>/dev/null) || return 1
-  [ "$(readlink "/proc/$pid/cwd" 2>/dev/null)" = "$directory/$1" ] && echo "$pid"
+  [ "$(working_directory "$pid" 2>/dev/null)" = "$directory/$1" ] && echo "$pid"
 }
 
 # The other cluster's Prometheus may be stopped or slow.
@@ -210,7 +218,7 @@ CONFIG
 
 # Debian's Prometheus reads its pages from files, which it does not find if the package was only unpacked
 # (operations/tools/fetch-debian-package.sh). Each script that they link to is either unpacked too, or installed.
-unpacked=$(dirname "$prometheus")/../prometheus web=/usr/share/prometheus/web assets=()
+unpacked=$(dirname "$prometheus")/../prometheus web=/usr/share/prometheus/web assets=''
 if [ -d "$unpacked$web" ]; then
   rm -rf "$directory/prometheus/web"
   cp -R "$unpacked$web" "$directory/prometheus/web"
@@ -219,12 +227,12 @@ if [ -d "$unpacked$web" ]; then
     [ ! -e "$unpacked$target" ] || target=$unpacked$target
     ln -sfn "$target" "$directory/prometheus/web/$link"
   done
-  assets=(--web.local-assets=web)
+  assets=--web.local-assets=web
 fi
 environment=''
 write_start prometheus "$prometheus" --config.file=prometheus.yml --storage.tsdb.path=data \
   --web.listen-address="$prometheus_address" --web.enable-remote-write-receiver \
-  --enable-feature=exemplar-storage,native-histograms "${assets[@]}"
+  --enable-feature=exemplar-storage,native-histograms ${assets:+"$assets"}
 
 for name in "${nodes[@]}"; do
   environment=". ../secrets

@@ -4,7 +4,8 @@
 set -euo pipefail
 
 usage='usage: fetch.sh TOOLS NAME...'
-tools=$(realpath --canonicalize-missing "${1:?$usage}")
+mkdir -p "${1:?$usage}/bin"
+tools=$(CDPATH='' cd "$1" && pwd -P)
 here=$(dirname "${BASH_SOURCE[0]}")
 export PATH=$tools/bin:$PATH
 
@@ -111,7 +112,6 @@ fetch() {
   esac
 }
 
-mkdir -p "$tools/bin"
 failed=()
 for name in "${@:2}"; do
   fetch "$name" || failed+=("$name")

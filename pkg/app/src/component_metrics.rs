@@ -31,7 +31,7 @@ pub(crate) struct ComponentMetrics {
     pub(crate) clock: ClockMetrics,
     pub(crate) jobs: Arc<JobMetrics>,
     #[cfg_attr(
-        not(feature = "kafka"),
+        not(all(feature = "kafka", target_os = "linux")),
         expect(dead_code, reason = "every build has the same metrics")
     )]
     pub(crate) kafka: KafkaMetrics,

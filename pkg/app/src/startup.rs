@@ -5,7 +5,7 @@ mod common;
 mod components;
 mod distributor_role;
 mod generator_role;
-#[cfg(feature = "kafka")]
+#[cfg(all(feature = "kafka", target_os = "linux"))]
 mod kafka_reader;
 mod querier_role;
 mod serving;
@@ -67,7 +67,7 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
     let pages = serving::status_pages(&common, &components, &readiness, registry, shown, state);
     let routes = serving::routes(&common, &components, &listeners, pages, health);
     serving::serve(&routes, &components.mode, tcp, udp, &groups);
-    #[cfg(feature = "kafka")]
+    #[cfg(all(feature = "kafka", target_os = "linux"))]
     kafka_reader::start(&common, &routes, &groups.intake);
 
     components.resume(&common).await;

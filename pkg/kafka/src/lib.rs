@@ -2,7 +2,7 @@
 
 pub mod batch;
 pub mod config;
-#[cfg(feature = "client")]
+#[cfg(all(feature = "client", target_os = "linux"))]
 pub mod consumer;
 pub mod login;
 mod metrics;

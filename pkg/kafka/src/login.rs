@@ -129,7 +129,7 @@ impl Login {
     /// # Errors
     ///
     /// The reason why there is no token, with all causes in its text.
-    #[cfg(feature = "client")]
+    #[cfg(all(feature = "client", target_os = "linux"))]
     pub fn oauth_token(
         &self,
         runtime: &tokio::runtime::Handle,

@@ -11,7 +11,7 @@ type ByWord<M> = Family<[(&'static str, &'static str); 1], M>;
 /// The metrics of the Kafka receiver. Clones share them.
 #[derive(Clone, Debug)]
 #[cfg_attr(
-    not(feature = "client"),
+    not(all(feature = "client", target_os = "linux")),
     expect(dead_code, reason = "every build has the same metrics")
 )]
 pub struct KafkaMetrics {

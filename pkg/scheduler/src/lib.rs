@@ -108,7 +108,9 @@ impl Scheduler {
         let run = move || {
             // On Linux, each thread has its own priority. Only root could raise it again, so no pool has the thread.
             // After a failure, the job only competes more with pushes.
-            let _ = rustix::process::setpriority_process(None, class.niceness);
+            if cfg!(target_os = "linux") {
+                let _ = rustix::process::setpriority_process(None, class.niceness);
+            }
             let _runtime = runtime.enter();
             let account = job.open_account();
             let output = current_job::enter(&job, || current_job::drive(&job, work));

@@ -50,7 +50,10 @@ impl SpanStore {
         clock: &Clock,
         shutdown: &Shutdown,
     ) {
-        if let Err(error) = rustix::process::setpriority_process(None, WRITE_BLOCK.niceness) {
+        // Other systems would lower the priority of the whole process.
+        if cfg!(target_os = "linux")
+            && let Err(error) = rustix::process::setpriority_process(None, WRITE_BLOCK.niceness)
+        {
             tracing::debug!(%error, "cannot lower the priority of the thread for recent spans");
         }
         thread::scope(|threads| {

@@ -8,10 +8,14 @@ use settings::Problem;
 use super::{AppConfig, Draft, located};
 
 /// Whether this program was built with Kafka.
-pub(crate) const HAS_KAFKA: bool = cfg!(feature = "kafka");
+pub(crate) const HAS_KAFKA: bool = cfg!(all(feature = "kafka", target_os = "linux"));
 
-const MISSING_FEATURE: &str = "this program was built without Kafka, as `make run` does; use a \
-                               package, the image, or `cargo build --release`";
+const MISSING_FEATURE: &str = if cfg!(target_os = "linux") {
+    "this program was built without Kafka, as `make run` does; use a \
+     package, the image, or `cargo build --release`"
+} else {
+    "spanmill reads from Kafka only on Linux"
+};
 
 impl Draft {
     /// Reports a Kafka receiver that cannot start. One from Tempo's `ingest` is disabled with a
