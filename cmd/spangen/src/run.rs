@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderValue;
+use lifecycle::Backoff;
 use model::Clock;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -328,9 +329,8 @@ fn latency_start(rate: Option<f64>, due: Instant, now: Instant) -> Option<Instan
 /// Returns the delay before a retry: 100 ms, doubled with each attempt up to 5 s, minus a random part
 /// of up to one half.
 fn backoff(attempt: u32, random: u64) -> Duration {
-    const FIRST: u64 = 100;
-    const LONGEST: u64 = 5_000;
-    let full = (FIRST << attempt.min(10)).min(LONGEST);
+    let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+    let full = backoff.delay_after(attempt).as_millis() as u64;
     let cut = mix(random ^ u64::from(attempt)) % (full / 2);
     Duration::from_millis(full - cut)
 }

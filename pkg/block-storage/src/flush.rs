@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use lifecycle::Backoff;
 use model::TenantId;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use span_store::Block;
@@ -56,22 +57,21 @@ impl BlockStorage {
     }
 
     pub(crate) async fn flush_periodically(self: &Arc<Self>) {
-        let mut interval = FLUSH_INTERVAL;
+        let mut backoff = Backoff::new(FLUSH_INTERVAL, MAX_BACKOFF);
         loop {
-            sleep(interval).await;
-            interval = match self.flush().await {
+            sleep(backoff.next_delay()).await;
+            match self.flush().await {
                 Ok(()) => {
                     self.metrics.failing.succeeded(UPLOAD);
-                    FLUSH_INTERVAL
+                    backoff.reset();
                 }
                 Err(error) => {
                     self.metrics.failures.inc();
                     self.record_failure(UPLOAD, &error);
                     let error = error_chain(&error);
                     tracing::warn!(%error, "cannot copy recent spans to object storage; they stay on disk, will retry");
-                    (interval * 2).min(MAX_BACKOFF)
                 }
-            };
+            }
         }
     }
 

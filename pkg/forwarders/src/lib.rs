@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lifecycle::{Shutdown, TaskGroup};
+use lifecycle::{Backoff, Shutdown, TaskGroup};
 use model::TenantId;
 use overrides::Overrides;
 use parking_lot::Mutex;
@@ -252,8 +252,8 @@ pub fn without_undecodable_spans(request: &Bytes) -> (Bytes, u64) {
 ///
 /// The delay of a `RetryInfo` is a minimum, so it can only extend the exponential back-off.
 fn backoff(earlier_failures: u32, requested: Option<Duration>) -> Duration {
-    let doubled = MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(earlier_failures));
-    doubled.min(MAX_BACKOFF).max(requested.unwrap_or_default())
+    let own = Backoff::new(MIN_BACKOFF, MAX_BACKOFF).delay_after(earlier_failures);
+    own.max(requested.unwrap_or_default())
 }
 
 impl Shared {

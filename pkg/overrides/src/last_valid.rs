@@ -4,17 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
-use std::fs;
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
+use lifecycle::durable_files::Replacement;
 use model::TenantId;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 use settings::{Node, Place, Problems, Source};
-use tempfile::NamedTempFile;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::NOT_SECRET;
@@ -95,11 +94,7 @@ impl LastValid {
             return Ok(());
         }
         fs::create_dir_all(directory)?;
-        let mut file = NamedTempFile::new_in(directory)?;
-        file.write_all(&bytes)?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        Ok(())
+        Replacement::of(&path).private().write(&bytes)
     }
 
     /// Returns the saved settings, and whether they can replace the whole runtime file.

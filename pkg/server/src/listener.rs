@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lifecycle::{Shutdown, TaskGroup};
+use lifecycle::{Backoff, Shutdown, TaskGroup};
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
 use telemetry::{Expected as _, LogThrottle};
@@ -293,7 +293,7 @@ async fn next_connection(
     listener: &tokio::net::TcpListener,
     failure_log: &LogThrottle,
 ) -> (TcpStream, SocketAddr) {
-    let mut backoff = INITIAL_BACKOFF;
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
@@ -309,8 +309,7 @@ async fn next_connection(
                 if let Some(suppressed) = failure_log.admit() {
                     tracing::warn!(%error, suppressed, "cannot accept connections, trying again");
                 }
-                sleep(backoff).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
+                sleep(backoff.next_delay()).await;
             }
         }
     }

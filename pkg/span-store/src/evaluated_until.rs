@@ -1,8 +1,9 @@
 //! A checkpoint in a tenant's directory: the time until which query metrics have counted its spans.
 //! With it, a restarted process continues where the last one stopped.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
+
+use lifecycle::durable_files::Replacement;
 
 use crate::TenantSpans;
 
@@ -29,7 +30,9 @@ impl TenantSpans {
     /// The file cannot be written.
     pub fn set_evaluated_until_ns(&self, until_ns: u64) -> io::Result<()> {
         let unfinished = self.directory().join("evaluated-until.tmp-file");
-        fs::write(&unfinished, until_ns.to_string())?;
-        fs::rename(unfinished, self.directory().join(FILE))
+        Replacement::of(&self.directory().join(FILE))
+            .via(unfinished)
+            .syncs(false)
+            .write(until_ns.to_string().as_bytes())
     }
 }

@@ -9,14 +9,13 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
+use api::tenants::NotRemoved;
+use lifecycle::durable_files::Replacement;
 use model::TenantId;
 use server::{Authentication, AuthenticationConfig};
-use settings::PathStep::{Item, Key};
-use settings::{Content, Node, PathStep, Problems, read_file, read_str, remove_entry};
+use settings::PathStep::{self, Item, Key};
+use settings::{Content, Node, Problems, read_file, read_str, remove_entry};
 use telemetry::error_chain;
-use tempfile::NamedTempFile;
-
-use api::tenants::NotRemoved;
 
 /// In both files, `*` means all tenants. A client may use it as its tenant id, though.
 const ALL_TENANTS: &str = "*";
@@ -220,24 +219,22 @@ fn replace(
         path: path.to_owned(),
         source,
     };
-    let write = || {
-        let directory = path.parent().unwrap_or(path);
+    let write = |file: &mut File| {
         let before = fs::metadata(path)?;
-        let mut file = NamedTempFile::new_in(directory)?;
         file.write_all(text.as_bytes())?;
-        let own = file.as_file().metadata()?;
+        let own = file.metadata()?;
         let (owner, group) = (before.uid(), before.gid());
         if (own.uid(), own.gid()) != (owner, group) {
-            fchown(file.as_file(), Some(owner), Some(group))?;
+            fchown(&*file, Some(owner), Some(group))?;
         }
-        file.as_file().set_permissions(before.permissions())?;
-        file.as_file().sync_all()?;
-        Ok(file)
+        file.set_permissions(before.permissions())
     };
-    let file = write().map_err(failed)?;
-    check(file.path())?;
-    let persisted = file.persist(path).map_err(|error| error.error);
-    persisted.map(drop).map_err(failed)
+    // The directory is the operator's, who may have a file with the usual name.
+    let unfinished = path.with_file_name(format!(".tmp{:016x}", rand::random::<u64>()));
+    let replacement = Replacement::of(path).via(&unfinished).private();
+    replacement.prepare(write).map_err(failed)?;
+    check(&unfinished)?;
+    replacement.finish().map_err(failed)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use lifecycle::Backoff;
 use model::{PushOutcome, next_collection_ms};
 use node_client::SendState;
 use otlp::split::Share;
@@ -107,7 +108,7 @@ impl<'a> ShareDelivery<'a> {
     pub(super) async fn run(&self) -> DeliveryOutcome {
         let dependencies = self.context.dependencies;
         let mut is_in_doubt = self.earlier_doubt.is_some();
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         let mut has_new_clock = false;
         let mut last_reason = None;
         while !self.time_left().is_zero() {
@@ -186,8 +187,7 @@ impl<'a> ShareDelivery<'a> {
             if kind == FailureKind::InDoubt && !dependencies.deduplicate_pushes {
                 self.context.metrics.possibly_duplicated(self.spans);
             }
-            sleep(backoff.min(self.time_left())).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            sleep(backoff.next_delay().min(self.time_left())).await;
             last_reason = Some(reason);
         }
         let cause = last_reason.map_or(String::new(), |reason| format!(": {reason}"));

@@ -9,7 +9,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lifecycle::durable_files::{if_found, sync_directory};
+use lifecycle::durable_files::{Replacement, if_found, sync_directory};
 use model::TenantId;
 
 use crate::error::StoreError;
@@ -99,12 +99,11 @@ impl DirectoryStore {
             return Err(PutError::Changed);
         }
         let next = directory.join(NEXT);
-        let written = File::create(&next)
-            .and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
-        written.map_err(failed(&next))?;
         let path = directory.join(self.kind.name);
-        fs::rename(&next, &path).map_err(failed(&path))?;
-        Ok(sync_directory(&directory).map_err(failed(&directory))?)
+        let replacement = Replacement::of(&path).via(&next);
+        let written = replacement.prepare(|file| file.write_all(bytes));
+        written.map_err(failed(&next))?;
+        Ok(replacement.finish().map_err(failed(&path))?)
     }
 
     /// Implements [`super::Store::remove`].

@@ -1,28 +1,26 @@
-//! Exponential back-off with jitter.
+//! Adds jitter and a destination's `Retry-After` to the exponential back-off.
 
 use std::time::Duration;
+
+use lifecycle::Backoff;
 
 use crate::client::response::retry::MAX_RETRY_AFTER;
 
 /// The delays between attempts that fail.
 #[derive(Clone, Debug)]
-pub(crate) struct Backoff {
-    next: Duration,
-    max: Duration,
-}
+pub(crate) struct RetryDelays(Backoff);
 
-impl Backoff {
+impl RetryDelays {
     /// Makes a back-off whose delays double from `min` to `max`.
     pub(crate) fn new(min: Duration, max: Duration) -> Self {
-        Self { next: min, max }
+        Self(Backoff::new(min, max))
     }
 
     /// Returns the next delay: at least what the destination asked for, and otherwise between half
     /// and all of the current delay, depending on `jitter` (in `0..=1`). Without jitter, many
     /// senders would retry at the same moment.
     pub(crate) fn delay(&mut self, jitter: f64, retry_after: Option<Duration>) -> Duration {
-        let full = self.next.min(self.max);
-        self.next = full.saturating_mul(2).min(self.max);
+        let full = self.0.next_delay();
         let own = full.mul_f64(0.5 + 0.5 * jitter.clamp(0.0, 1.0));
         own.max(retry_after.unwrap_or_default().min(MAX_RETRY_AFTER))
     }
@@ -35,7 +33,7 @@ mod tests {
     #[test]
     fn delays_double_up_to_the_maximum_and_jitter_halves_them_at_most() {
         let millis = Duration::from_millis;
-        let mut backoff = Backoff::new(millis(30), millis(100));
+        let mut backoff = RetryDelays::new(millis(30), millis(100));
         let delays: Vec<_> = [1.0, 0.0, 0.5, 1.0]
             .map(|jitter| backoff.delay(jitter, None))
             .into();
@@ -44,7 +42,7 @@ mod tests {
 
     #[test]
     fn destination_may_ask_for_a_longer_delay_but_not_for_a_shorter() {
-        let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
+        let mut backoff = RetryDelays::new(Duration::from_secs(1), Duration::from_secs(5));
         for (asked, want) in [(0, 1), (7, 7), (1_000_000_000, 300)] {
             let asked = Duration::from_secs(asked);
             let got = backoff.clone().delay(1.0, Some(asked));

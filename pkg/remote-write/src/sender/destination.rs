@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::circuit_breaker::CircuitBreaker;
 use self::negotiation::Negotiation;
-use super::backoff::Backoff;
+use super::backoff::RetryDelays;
 use super::last_error::LastError;
 use super::request_size::RequestSize;
 use crate::client::{Client, headers};
@@ -139,9 +139,9 @@ impl Destination {
     }
 
     /// Returns the back-off of the settings, at its shortest delay.
-    pub(super) fn backoff(&self) -> Backoff {
+    pub(super) fn backoff(&self) -> RetryDelays {
         let config = &self.config.queue_config;
-        Backoff::new(config.min_backoff, config.max_backoff)
+        RetryDelays::new(config.min_backoff, config.max_backoff)
     }
 
     /// Returns the size of requests for a queue that has sent none yet.

@@ -15,7 +15,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use telemetry::LogThrottle;
 use tokio::time::Instant;
 
-use super::backoff::Backoff;
+use super::backoff::RetryDelays;
 use super::batch_reader::Bookmarks;
 use super::delivery::splitting::Rejections;
 use super::destination::Destination;
@@ -82,7 +82,7 @@ struct State {
     has_new_destination: bool,
     /// Whether the queue was removed.
     is_removed: bool,
-    backoff: Backoff,
+    backoff: RetryDelays,
     request_size: RequestSize,
     failures: u64,
     errors: LastErrors,

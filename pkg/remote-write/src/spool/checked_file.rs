@@ -1,11 +1,10 @@
 //! Small files with a version and a checksum, which are replaced atomically. They store the
 //! positions of a hand-over and the state of delta temporality, so that a restart continues these.
 
-use std::fs::File;
 use std::io::{self, ErrorKind, Write as _};
 use std::path::Path;
 
-use lifecycle::durable_files::{if_found, sync_parent};
+use lifecycle::durable_files::{Replacement, if_found};
 
 const VERSION: u32 = 1;
 
@@ -48,14 +47,12 @@ fn verified_payload(bytes: &[u8], magic: &[u8; 8]) -> Option<Vec<u8>> {
 /// An error of the system. Then the previous file is still there.
 pub(crate) fn write(path: &Path, magic: &[u8; 8], payload: &[u8], syncs: bool) -> io::Result<()> {
     let unfinished = path.with_extension("unfinished");
-    let mut file = File::create(&unfinished)?;
-    file.write_all(magic)?;
-    file.write_all(&VERSION.to_le_bytes())?;
-    file.write_all(&crc32fast::hash(payload).to_le_bytes())?;
-    file.write_all(payload)?;
-    if syncs {
-        file.sync_data()?;
-    }
-    std::fs::rename(&unfinished, path)?;
-    if syncs { sync_parent(path) } else { Ok(()) }
+    let replacement = Replacement::of(path).via(unfinished).syncs(syncs);
+    replacement.prepare(|file| {
+        file.write_all(magic)?;
+        file.write_all(&VERSION.to_le_bytes())?;
+        file.write_all(&crc32fast::hash(payload).to_le_bytes())?;
+        file.write_all(payload)
+    })?;
+    replacement.finish()
 }

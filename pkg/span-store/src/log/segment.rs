@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use lifecycle::Backoff;
 use parking_lot::Mutex;
 use telemetry::Expected as _;
 
@@ -269,8 +270,10 @@ impl Segment {
     /// Doubles the time until the next conversion, after an attempt of this duration has failed.
     pub(crate) fn back_off(&self, attempt: Duration) {
         let mut backoff = self.backoff.lock();
-        let doubled = backoff.map_or(Duration::from_secs(1), |(_, last)| last.saturating_mul(2));
-        let pause = doubled.min(MAX_BACKOFF).max(attempt * BACKOFF_PER_ATTEMPT);
+        let doubled = backoff.map_or(Duration::from_secs(1), |(_, last)| {
+            Backoff::new(last, MAX_BACKOFF).delay_after(1)
+        });
+        let pause = doubled.max(attempt * BACKOFF_PER_ATTEMPT);
         *backoff = Some((Instant::now(), pause));
     }
 

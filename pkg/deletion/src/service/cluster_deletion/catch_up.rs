@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt as _};
 use generator::TenantDeletionError;
+use lifecycle::Backoff;
 use model::TenantId;
 use node::cluster::Cluster;
 use node::rpc::parse_tenant;
@@ -22,8 +23,8 @@ use crate::service::{DeletionError, TenantDeletionService};
 /// Interval at which a node asks one of the others for missed commands.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// First retry interval until most nodes have responded. It doubles up to [`POLL_INTERVAL`].
-const FIRST_RETRY: Duration = Duration::from_millis(500);
+/// The retry intervals until most nodes have responded.
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), POLL_INTERVAL);
 
 /// The longest wait of a starting generator for missed deletions.
 const START_LIMIT: Duration = Duration::from_secs(10);
@@ -130,9 +131,11 @@ impl TenantDeletionService {
             others.retain(|other| other.is_alive);
             others
         };
-        let mut interval = FIRST_RETRY;
+        let mut backoff = RETRIES;
         // A node that never answers, or a deletion that keeps failing, must not make it ask all nodes forever.
-        while interval < POLL_INTERVAL {
+        while let interval = backoff.next_delay()
+            && interval < POLL_INTERVAL
+        {
             let others = live_nodes();
             // The start waits for this, so a silent node gets little time at first.
             let is_done = self.poll(&cluster, &others, 2 * interval).await;
@@ -143,7 +146,6 @@ impl TenantDeletionService {
                 break;
             }
             sleep(interval).await;
-            interval = next_backoff(interval);
         }
         loop {
             sleep(POLL_INTERVAL).await;
@@ -242,11 +244,6 @@ impl TenantDeletionService {
     }
 }
 
-/// Doubles the retry interval, up to the maximum.
-fn next_backoff(interval: Duration) -> Duration {
-    (2 * interval).min(POLL_INTERVAL)
-}
-
 /// Keeps the latest deletion and allowance of each tenant. Older ones have no effect.
 fn latest_commands(commands: impl Iterator<Item = TenantCommand>) -> Vec<TenantCommand> {
     let mut latest_commands: BTreeMap<String, TenantCommand> = BTreeMap::new();
@@ -266,12 +263,8 @@ mod tests {
 
     #[test]
     fn catch_up_uses_exponential_backoff() {
-        let pauses =
-            std::iter::successors(Some(FIRST_RETRY), |interval| Some(next_backoff(*interval)));
-        let millis: Vec<_> = pauses
-            .take(7)
-            .map(|interval| interval.as_millis())
-            .collect();
+        let mut backoff = RETRIES;
+        let millis = [(); 7].map(|()| backoff.next_delay().as_millis());
         assert_eq!(millis, [500, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000]);
     }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use encoding::Fields;
-use lifecycle::durable_files::{self, if_found, sync_directory};
+use lifecycle::durable_files::{self, Replacement, if_found, sync_directory};
 use model::TenantId;
 use prost::Message as _;
 use proto::cluster::SavedHome;
@@ -152,10 +152,11 @@ impl TenantDir {
         let replace = || {
             File::open(&next)?.sync_all()?;
             before_rename();
-            fs::rename(&next, &path)?;
+            Replacement::of(&path).via(&next).finish()?;
             self.0
                 .ancestors()
-                .take(1 + new_directories)
+                .skip(1)
+                .take(new_directories)
                 .try_for_each(sync_directory)
         };
         replace()

@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::sender::backoff::Backoff;
+use crate::sender::backoff::RetryDelays;
 
 /// The number of queues with failed requests, and no response in between, that opens the breaker.
 const FAILURE_THRESHOLD: usize = 8;
@@ -51,7 +51,7 @@ struct Open {
     credits: u64,
     responses: u64,
     next_probe: Instant,
-    backoff: Backoff,
+    backoff: RetryDelays,
     /// Probes that have failed since the last response.
     failed_probes: u64,
 }
@@ -131,7 +131,7 @@ impl CircuitBreaker {
             return Transition::None;
         };
         open.failed_probes = 0;
-        open.backoff = Backoff::new(self.min_backoff, self.max_backoff);
+        open.backoff = RetryDelays::new(self.min_backoff, self.max_backoff);
         open.credits += REQUESTS_PER_RESPONSE;
         open.responses += 1;
         if open.responses < RECOVERY_RESPONSES {
@@ -177,7 +177,7 @@ impl CircuitBreaker {
             credits: 0,
             responses: 0,
             next_probe: now,
-            backoff: Backoff::new(self.min_backoff, self.max_backoff),
+            backoff: RetryDelays::new(self.min_backoff, self.max_backoff),
             failed_probes: 0,
         });
         if has_tripped {

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::sender::backoff::Backoff;
+use crate::sender::backoff::RetryDelays;
 
 const CONFIGURED: u64 = 25_000;
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ impl Model {
         seconds: u64,
         mut accepts: impl FnMut(u64, Instant) -> bool,
     ) -> Vec<(u64, bool)> {
-        let first_backoff = Backoff::new(Duration::from_millis(30), MAX_BACKOFF);
+        let first_backoff = RetryDelays::new(Duration::from_millis(30), MAX_BACKOFF);
         let (mut backoff, mut requests) = (first_backoff.clone(), Vec::new());
         let end = self.now + Duration::from_secs(seconds);
         while self.now < end {
