@@ -1,7 +1,6 @@
-//! Access rules: the credential that each listener and path requires.
+//! Access rules: the credential that each listener and path requires. Routes below `/api/v1` declare theirs beside
+//! their handlers.
 
-use api::listeners::LISTENERS;
-use api::log_level::LOG_LEVEL;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -18,8 +17,8 @@ use query_api::GENERATOR_QUERIES;
 use server::authentication::{BrowserPages, Permissions, RequiredAccess, Role};
 use server::nodes::{NODE_PUSH, NODE_PUSH_ALL, NODE_TAKE_ALL_EDGES, NODE_TAKE_EDGES};
 
+use crate::api_routes::OPERATIONS;
 use crate::listener::ListenerKind;
-use crate::openapi::OPENAPI;
 use crate::web_pages::html_page;
 
 /// Calls from other nodes. The handlers of these paths authenticate them.
@@ -72,9 +71,61 @@ pub const BROWSER_PAGES: BrowserPages = BrowserPages {
     sign_in: |next, problem| html_page(ui::session::login_page(next, problem)),
 };
 
+/// The callers of a route below `/api/v1` on the HTTP API. The admin listener admits only administrators, unless the
+/// route is public.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// Any caller, without a credential.
+    Public,
+    /// `read` for the tenant that the header or the query names.
+    TenantReader,
+    /// `read` for the tenant in the path, or as [`Access::Staff`].
+    TenantOrStaff,
+    /// `admin` or `support` for all tenants.
+    Staff,
+    /// `admin` for all tenants.
+    Admin,
+}
+
+impl Access {
+    /// Returns the permissions for a request with this tenant in its path.
+    pub(crate) fn required(self, tenant: &str) -> RequiredAccess {
+        match self {
+            Self::Public => RequiredAccess::Public,
+            Self::TenantReader => RequiredAccess::Tenant(Role::Read),
+            Self::TenantOrStaff => {
+                // The handler decodes the id, too.
+                let tenant = percent_decode_str(tenant).decode_utf8_lossy();
+                RequiredAccess::TenantStatus(Some(tenant.into_owned()))
+            }
+            Self::Staff => RequiredAccess::AllTenants(Role::STAFF),
+            Self::Admin => RequiredAccess::AllTenants(&[Role::Admin]),
+        }
+    }
+}
+
+/// Returns the access that a route below `/api/v1` declares.
+fn declared_access(method: &Method, path: &str) -> Option<RequiredAccess> {
+    let path = path.strip_prefix("/api/v1/")?;
+    let of = |method: &str| {
+        let mut operations = OPERATIONS.iter().filter(|it| it.method == method);
+        operations.find_map(|it| Some((it.access, it.tenant_in(path)?)))
+    };
+    let (access, tenant) = match method.as_str() {
+        "HEAD" => of("GET"),
+        // Other methods get 405. On a path for all callers or only for administrators, the same callers see that.
+        method => of(method).or_else(|| {
+            of("GET").filter(|(access, _)| matches!(access, Access::Public | Access::Admin))
+        }),
+    }?;
+    Some(access.required(tenant))
+}
+
 /// Returns whether a path of the HTTP API or the admin listener needs no credential.
-fn is_public(path: &str) -> bool {
-    matches!(path, "/ready" | LISTENERS | OPENAPI) || is_sign_in_path(path)
+fn is_public(method: &Method, path: &str) -> bool {
+    path == "/ready"
+        || is_sign_in_path(path)
+        || declared_access(method, path) == Some(RequiredAccess::Public)
 }
 
 /// Whether a request is from an operator or support, who may see files, destinations and nodes. Without
@@ -135,7 +186,7 @@ pub fn required_access(
         | ListenerKind::JaegerThriftCompact
         | ListenerKind::JaegerThriftBinary
         | ListenerKind::Internal => RequiredAccess::Tenant(Role::Write),
-        ListenerKind::Admin if is_public(path) => RequiredAccess::Public,
+        ListenerKind::Admin if is_public(method, path) => RequiredAccess::Public,
         ListenerKind::Admin if SPAN_PAGES.contains(&path) => RequiredAccess::AllTenants(&[Role::Spans]),
         ListenerKind::Admin => RequiredAccess::AllTenants(&[Role::Admin]),
         ListenerKind::Api => required_for_api(prefix, method, path),
@@ -158,24 +209,8 @@ fn is_span_path(path: &str) -> bool {
     PREFIXES.iter().any(|prefix| path.starts_with(prefix))
 }
 
-/// Returns the access for the paths that both a tenant and operators may read.
-fn required_for_tenant_status(path: &str) -> Option<RequiredAccess> {
-    if path == "/tenant" {
-        return Some(RequiredAccess::TenantStatus(None));
-    }
-    let rest = path.strip_prefix("/api/v1/tenants/")?;
-    let (tenant, page) = rest.split_once('/').unwrap_or((rest, ""));
-    let is_shared = matches!(
-        page,
-        "" | "cardinality" | "settings" | "settings/status" | "usage"
-    );
-    // The handler decodes the id, too.
-    let tenant = percent_decode_str(tenant).decode_utf8_lossy().into_owned();
-    is_shared.then_some(RequiredAccess::TenantStatus(Some(tenant)))
-}
-
 fn required_for_api(prefix: &str, method: &Method, path: &str) -> RequiredAccess {
-    if is_public(path) {
+    if is_public(method, path) {
         return RequiredAccess::Public;
     }
     // Checked first, because the prefix can begin like the path of another page.
@@ -186,22 +221,21 @@ fn required_for_api(prefix: &str, method: &Method, path: &str) -> RequiredAccess
     if path == "/metrics" || path == "/usage_metrics" {
         return RequiredAccess::AllTenants(OPERATOR_ROLES);
     }
-    if path == LOG_LEVEL {
-        return RequiredAccess::AllTenants(&[Role::Admin]);
+    if let Some(required) = declared_access(method, path) {
+        return required;
     }
     let of_tenant = path.strip_prefix("/status/overrides/");
     if let Some(tenant) = of_tenant.filter(|tenant| !tenant.is_empty()) {
         return RequiredAccess::PathTenant(Role::Read, tenant.to_owned());
     }
-    if matches!(*method, Method::GET | Method::HEAD)
-        && let Some(required) = required_for_tenant_status(path)
-    {
-        return required;
+    if matches!(*method, Method::GET | Method::HEAD) && path == "/tenant" {
+        return RequiredAccess::TenantStatus(None);
     }
     let is_below = |page: &str| {
         let rest = path.strip_prefix(page);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
+    // Below `/api/v1`, only requests without a route get here, so a new route needs no entry.
     let of_operators = [
         "/status",
         "/api/v1/tenants",

@@ -1,18 +1,23 @@
 //! The life cycle and the tokens of tenants: `/api/v1/tenants/{tenant}/create`, `/suspend`, `/resume` and
 //! `/tokens`. They are part of the [API for operators](crate::operator_api).
 
-use api::accounts::{AccountResponse, TenantState, TokenRole};
+use api::accounts::{
+    AccountResponse, CreateRequest, IssueRequest, RevokeRequest, RotateRequest, StateRequest,
+    TenantState, TokenRole,
+};
+use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::routing::{MethodRouter, post};
-use axum::{Json, Router};
 use model::TenantId;
 use overrides::{AccountChange, Accounts, UserOverridesError};
-use serde::de::DeserializeOwned;
 use server::Authentication;
 use server::authentication::{IssuedToken, Role, hash_token, new_token};
 use settings::Secret;
 
+use crate::access_rules::Access;
+use crate::api_routes::ApiRoutes;
+use crate::openapi::errors::{API_OFF, EARLIER_NODE, NOT_JSON, STORE_FULL, UNKNOWN_TOKEN};
+use crate::openapi::operation::Operation;
 use crate::operator_api::{CHANGE, OperatorApi, enabled};
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
@@ -38,18 +43,6 @@ fn role_of(role: TokenRole) -> Role {
         TokenRole::Admin => Role::Admin,
         TokenRole::Spans => Role::Spans,
     }
-}
-
-/// Returns the routes.
-pub(crate) fn routes() -> Router<Option<OperatorApi>> {
-    let path = |end: &str| format!("/api/v1/tenants/{{tenant}}/{end}");
-    Router::new()
-        .route(&path("create"), step(AccountChange::Create))
-        .route(&path("suspend"), step(AccountChange::Suspend))
-        .route(&path("resume"), step(AccountChange::Resume))
-        .route(&path("tokens"), step(AccountChange::Issue).get(show))
-        .route(&path("tokens/rotate"), step(AccountChange::Rotate))
-        .route(&path("tokens/revoke"), step(AccountChange::Revoke))
 }
 
 impl OperatorApi {
@@ -190,21 +183,110 @@ impl OperatorApi {
     }
 }
 
-/// Returns the route that makes a change of a request's body.
-fn step<B: DeserializeOwned + Send + 'static>(
-    change_of: fn(B) -> AccountChange,
-) -> MethodRouter<Option<OperatorApi>> {
-    post(
-        move |State(api): State<Option<OperatorApi>>,
-              Path(tenant): Path<String>,
-              origin: RequestOrigin,
-              Json(body): Json<B>| change(api, tenant, origin, change_of(body)),
-    )
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
+    ApiRoutes::new()
+        .route(
+            Operation::new::<AccountResponse>(
+                "createTenant",
+                "tenants/{tenant}/create",
+                Access::Admin,
+                "Create a tenant",
+            )
+            .body::<CreateRequest>("POST")
+            .errors(&[
+                API_OFF,
+                (
+                    409,
+                    "The tenant exists or is deleted, or a node has a version without accounts.",
+                ),
+                NOT_JSON,
+                STORE_FULL,
+            ]),
+            |api, tenant, origin, Json(body)| {
+                change(api, tenant, origin, AccountChange::Create(body))
+            },
+        )
+        .route(
+            Operation::new::<AccountResponse>(
+                "suspendTenant",
+                "tenants/{tenant}/suspend",
+                Access::Admin,
+                "Reject a tenant's requests, and keep its data",
+            )
+            .body::<StateRequest>("POST")
+            .errors(&[API_OFF, EARLIER_NODE, NOT_JSON, STORE_FULL]),
+            |api, tenant, origin, Json(body)| {
+                change(api, tenant, origin, AccountChange::Suspend(body))
+            },
+        )
+        .route(
+            Operation::new::<AccountResponse>(
+                "resumeTenant",
+                "tenants/{tenant}/resume",
+                Access::Admin,
+                "Accept requests of a suspended tenant again",
+            )
+            .body::<StateRequest>("POST")
+            .errors(&[API_OFF, NOT_JSON]),
+            |api, tenant, origin, Json(body)| {
+                change(api, tenant, origin, AccountChange::Resume(body))
+            },
+        )
+        .route(
+            Operation::new::<AccountResponse>(
+                "listTokens",
+                "tenants/{tenant}/tokens",
+                Access::Staff,
+                "The valid tokens of a tenant",
+            )
+            .errors(&[API_OFF]),
+            show,
+        )
+        .route(
+            Operation::new::<AccountResponse>(
+                "issueToken",
+                "tenants/{tenant}/tokens",
+                Access::Admin,
+                "Issue a token",
+            )
+            .body::<IssueRequest>("POST")
+            .errors(&[API_OFF, EARLIER_NODE, NOT_JSON, STORE_FULL]),
+            |api, tenant, origin, Json(body)| {
+                change(api, tenant, origin, AccountChange::Issue(body))
+            },
+        )
+        .route(
+            Operation::new::<AccountResponse>(
+                "rotateToken",
+                "tenants/{tenant}/tokens/rotate",
+                Access::Admin,
+                "Replace a token",
+            )
+            .body::<RotateRequest>("POST")
+            .errors(&[UNKNOWN_TOKEN, NOT_JSON]),
+            |api, tenant, origin, Json(body)| {
+                change(api, tenant, origin, AccountChange::Rotate(body))
+            },
+        )
+        .route(
+            Operation::new::<AccountResponse>(
+                "revokeToken",
+                "tenants/{tenant}/tokens/revoke",
+                Access::Admin,
+                "Revoke a token",
+            )
+            .body::<RevokeRequest>("POST")
+            .errors(&[UNKNOWN_TOKEN, NOT_JSON]),
+            |api, tenant, origin, Json(body)| {
+                change(api, tenant, origin, AccountChange::Revoke(body))
+            },
+        )
 }
 
 async fn change(
-    api: Option<OperatorApi>,
-    tenant: String,
+    State(api): State<Option<OperatorApi>>,
+    Path(tenant): Path<String>,
     origin: RequestOrigin,
     change: AccountChange,
 ) -> Result<Json<AccountResponse>, Rejection> {

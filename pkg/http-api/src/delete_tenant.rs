@@ -5,24 +5,56 @@
 //! without asking first (CORS), which protects against forged requests.
 
 use api::tenants::{AllowResponse, DeletionRequest, DeletionResponse};
-use axum::Json;
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::routing::post;
+use axum::{Json, Router};
 use deletion::{DeletionError, TenantDeletionService};
 use model::TenantId;
 use telemetry::error_chain;
 
+use crate::access_rules::Access;
+use crate::api_routes::ApiRoutes;
+use crate::openapi::errors::NOT_JSON;
+use crate::openapi::operation::Operation;
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
 
 /// Returns the routes.
 pub fn routes(deletion: TenantDeletionService) -> Router {
-    Router::new()
-        .route("/api/v1/tenants/{tenant}/delete", post(delete))
-        .route("/api/v1/tenants/{tenant}/allow", post(allow))
-        .with_state(deletion)
+    api_routes().router.with_state(deletion)
+}
+
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<TenantDeletionService> {
+    ApiRoutes::new()
+        .route(
+            Operation::new::<DeletionResponse>(
+                "deleteTenant",
+                "tenants/{tenant}/delete",
+                Access::Admin,
+                "Delete a tenant with all its data",
+            )
+            .body::<DeletionRequest>("POST")
+            .errors(&[(409, "The tenant cannot be deleted now."), NOT_JSON])
+            .admin_only(),
+            delete,
+        )
+        .route(
+            Operation::new::<AllowResponse>(
+                "allowTenant",
+                "tenants/{tenant}/allow",
+                Access::Admin,
+                "Accept requests of a deleted tenant again",
+            )
+            .body::<DeletionRequest>("POST")
+            .errors(&[
+                (404, "The tenant is not deleted."),
+                (409, "The deletion has left the account."),
+                NOT_JSON,
+            ])
+            .admin_only(),
+            allow,
+        )
 }
 
 async fn delete(

@@ -4,11 +4,14 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::sync::LazyLock;
 
-use api::listeners::{LISTENERS, ListenersResponse, OtherListener};
-use axum::routing::get;
+use api::listeners::{ListenersResponse, OtherListener};
+use axum::extract::State;
 use axum::{Json, Router};
 
+use crate::access_rules::Access;
+use crate::api_routes::ApiRoutes;
 use crate::listener::{ListenerKind, OpenListener};
+use crate::openapi::operation::Operation;
 
 /// A random id of this process. It prevents mix-ups, and is no secret.
 static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(std::process::id()));
@@ -29,5 +32,18 @@ pub fn routes(listeners: &[OpenListener], address: SocketAddr, api_prefix: &str)
             has_tls: listener.has_tls,
         }),
     };
-    Router::new().route(LISTENERS, get(async move || Json(response)))
+    api_routes().router.with_state(response)
+}
+
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<ListenersResponse> {
+    ApiRoutes::new().route(
+        Operation::new::<ListenersResponse>(
+            "getListeners",
+            "listeners",
+            Access::Public,
+            "The ports of the process",
+        ),
+        async |State(response): State<ListenersResponse>| Json(response),
+    )
 }

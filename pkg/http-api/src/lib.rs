@@ -29,6 +29,7 @@ pub mod tenants;
 pub mod ui_config;
 pub mod web_pages;
 
+mod api_routes;
 mod attention;
 mod kafka_status;
 mod rejection;

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::log_level::{
-    LOG_LEVEL, LogComponent, LogLevel, LogLevelRequest, LogLevelResponse, NodeLogLevel,
-    TemporaryLogLevel, component_names,
+    LogComponent, LogLevel, LogLevelRequest, LogLevelResponse, NodeLogLevel, TemporaryLogLevel,
+    component_names,
 };
 use axum::extract::{Query, State};
-use axum::routing::get;
 use axum::{Json, Router};
 use model::Clock;
 use node::ShutdownGroup;
@@ -24,6 +23,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tracing::level_filters::LevelFilter;
 
+use crate::access_rules::Access;
+use crate::api_routes::ApiRoutes;
+use crate::openapi::errors::{NOT_JSON, OPEN_PORT};
+use crate::openapi::operation::Operation;
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
 use crate::tenants::Scope;
@@ -56,7 +59,7 @@ pub struct LogLevels {
 
 /// The query of all methods.
 #[derive(Debug, Deserialize, schemars::JsonSchema)]
-pub(crate) struct LogLevelQuery {
+struct LogLevelQuery {
     #[serde(default)]
     scope: Scope,
 }
@@ -92,9 +95,7 @@ impl LogLevels {
 
     /// Returns the routes. They are for listeners that can tell operators from tenants.
     pub fn routes(self) -> Router {
-        Router::new()
-            .route(LOG_LEVEL, get(show).put(set).delete(reset))
-            .with_state(self)
+        api_routes().router.with_state(self)
     }
 
     /// Handles [`NodeMethod::LogLevel`]: applies a change to this process, and returns its level.
@@ -269,6 +270,46 @@ fn targets_of(component: LogComponent) -> &'static [&'static str] {
         LogComponent::RemoteWrite => &["spanmill_remote_write"],
         LogComponent::Server => &["spanmill_server"],
     }
+}
+
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<LogLevels> {
+    ApiRoutes::new()
+        .route(
+            Operation::new::<LogLevelResponse>(
+                "getLogLevel",
+                "log-level",
+                Access::Admin,
+                "The log level of each node",
+            )
+            .query::<LogLevelQuery>()
+            .errors(&[OPEN_PORT]),
+            show,
+        )
+        .route(
+            Operation::new::<LogLevelResponse>(
+                "setLogLevel",
+                "log-level",
+                Access::Admin,
+                "Change the log level for a limited time",
+            )
+            .query::<LogLevelQuery>()
+            .body::<LogLevelRequest>("PUT")
+            .errors(&[OPEN_PORT, NOT_JSON]),
+            set,
+        )
+        .route(
+            Operation::new::<LogLevelResponse>(
+                "resetLogLevel",
+                "log-level",
+                Access::Admin,
+                "Go back to the configured log level",
+            )
+            .query::<LogLevelQuery>()
+            .method("DELETE")
+            .errors(&[OPEN_PORT]),
+            reset,
+        )
 }
 
 async fn show(

@@ -10,7 +10,6 @@ use api::services::NodeKind;
 use api::tenants::DiscardedSpans;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, Uri};
-use axum::routing::get;
 use axum::{Extension, Json, Router};
 use model::TenantId;
 use overrides::{Overrides, Processor};
@@ -18,7 +17,9 @@ use serde::Deserialize;
 use server::authentication::{Permissions, Role};
 
 use self::diagnosis::DiagnosisInput;
-use crate::access_rules::IsOperator;
+use crate::access_rules::{Access, IsOperator};
+use crate::api_routes::ApiRoutes;
+use crate::openapi::operation::Operation;
 use crate::rejection::Rejection;
 use crate::services_api::Services;
 use crate::tenants::{Scope, Tenants, settings_of};
@@ -49,9 +50,7 @@ pub(crate) struct MissingQuery {
 impl MissingServices {
     /// Returns the route.
     pub fn routes(self) -> Router {
-        Router::new()
-            .route("/api/v1/missing-service", get(missing_service))
-            .with_state(self)
+        api_routes().router.with_state(self)
     }
 
     /// Returns the result so far. The first call for a service starts to record its spans.
@@ -110,6 +109,20 @@ impl MissingServices {
             .filter(|of| of.stage == "distributor" && of.spans > 0)
             .collect()
     }
+}
+
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<MissingServices> {
+    ApiRoutes::new().route(
+        Operation::new::<MissingServiceResponse>(
+            "inspectService",
+            "missing-service",
+            Access::TenantReader,
+            "Watch a service's spans, and get the result so far",
+        )
+        .query::<MissingQuery>(),
+        missing_service,
+    )
 }
 
 async fn missing_service(

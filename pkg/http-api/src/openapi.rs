@@ -1,6 +1,6 @@
 //! The OpenAPI 3.1 description of the routes below `/api/v1`.
 //!
-//! `operations.rs` lists the routes. Their parameters and bodies come from the types that the handlers use.
+//! Each module declares its routes as `ApiRoutes`. Their parameters and bodies come from the types that the handlers use.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -10,19 +10,20 @@ use axum::extract::{MatchedPath, Request};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
 use axum::middleware::{Next, from_fn};
-use axum::response::IntoResponse as _;
-use axum::routing::get;
+use axum::response::IntoResponse;
 use schemars::generate::SchemaSettings;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use self::operations::OPERATIONS;
+use self::operation::Operation;
+use crate::access_rules::Access;
+use crate::api_routes::{ApiRoutes, OPERATIONS};
 use crate::rejection::Rejection;
 
-mod operation;
-mod operations;
+pub(crate) mod errors;
+pub(crate) mod operation;
 
 /// The path of the description.
-pub(crate) const OPENAPI: &str = "/api/v1/openapi.json";
+const OPENAPI: &str = "/api/v1/openapi.json";
 
 /// The description as JSON.
 pub static DESCRIPTION: LazyLock<String> = LazyLock::new(describe);
@@ -32,8 +33,7 @@ pub static DESCRIPTION: LazyLock<String> = LazyLock::new(describe);
 pub fn with_description(routes: Router, api_prefix: &str) -> Router {
     // The prefix can move other APIs below `/api/v1`.
     let is_shared = api_prefix.starts_with("/api/v1");
-    let description = async || ([(CONTENT_TYPE, "application/json")], DESCRIPTION.as_str());
-    let routes = routes.route(OPENAPI, get(description));
+    let routes = routes.merge(api_routes().router);
     routes.route_layer(from_fn(move |request: Request, next: Next| async move {
         let path = request
             .extensions()
@@ -44,6 +44,23 @@ pub fn with_description(routes: Router, api_prefix: &str) -> Router {
             None => next.run(request).await,
         }
     }))
+}
+
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<()> {
+    ApiRoutes::new().route(
+        Operation::new::<Map<String, Value>>(
+            "getDescription",
+            "openapi.json",
+            Access::Public,
+            "This description",
+        ),
+        description,
+    )
+}
+
+async fn description() -> impl IntoResponse {
+    ([(CONTENT_TYPE, "application/json")], DESCRIPTION.as_str())
 }
 
 fn undescribed(method: &Method, path: &str) -> Option<Rejection> {
@@ -71,7 +88,7 @@ fn describe() -> String {
         settings.with(|settings| settings.definitions_path = "/components/schemas".into());
     let mut schemas = settings.into_generator();
     let mut paths = BTreeMap::<_, BTreeMap<_, _>>::new();
-    for operation in OPERATIONS {
+    for operation in OPERATIONS.iter() {
         let methods = paths.entry(operation.full_path()).or_default();
         methods.insert(
             operation.method.to_lowercase(),

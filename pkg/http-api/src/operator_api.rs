@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use api::overrides::{ChangeResponse, HistoryResponse, OverridesResponse};
+use api::overrides::{
+    ChangeRequest, ChangeResponse, HistoryResponse, OverridesResponse, RollbackRequest,
+};
 use axum::extract::{Path, Query, Request, State};
 use axum::http::header::{ETAG, RETRY_AFTER};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use axum::{Json, Router};
 use model::TenantId;
 use overrides::{
@@ -21,6 +22,10 @@ use server::body_reader::BODY_READ_TIMEOUT;
 use server::read_body;
 use telemetry::error_chain;
 
+use crate::access_rules::Access;
+use crate::api_routes::ApiRoutes;
+use crate::openapi::errors::{API_OFF, OTHER_VERSION, STORE_FULL, TOO_LARGE};
+use crate::openapi::operation::Operation;
 use crate::overrides_api::{RETRY_SECONDS, if_match};
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
@@ -55,7 +60,7 @@ pub struct OperatorApi {
 /// The query of a change.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct ChangeQuery {
+struct ChangeQuery {
     /// Whether to only validate the change and estimate its effect.
     dry_run: bool,
     /// Duration of the trial, if a dry run needs one; at most 5m. Default: 10s.
@@ -65,15 +70,10 @@ pub(crate) struct ChangeQuery {
 
 /// Returns the routes. Without `api`, they respond that the API is disabled.
 pub fn routes(api: Option<OperatorApi>) -> Router {
-    Router::new()
-        .route(
-            "/api/v1/tenants/{tenant}/overrides",
-            get(show).patch(change).put(change),
-        )
-        .route("/api/v1/tenants/{tenant}/overrides/history", get(history))
-        .route("/api/v1/tenants/{tenant}/overrides/rollback", post(change))
-        .merge(crate::accounts::routes())
-        .merge(crate::usage::routes())
+    api_routes()
+        .router
+        .merge(crate::accounts::api_routes().router)
+        .merge(crate::usage::api_routes().router)
         .layer(axum::middleware::map_response(add_retry_after))
         .with_state(api)
 }
@@ -167,6 +167,78 @@ impl From<UserOverridesError> for Rejection {
 pub(crate) fn enabled(api: Option<OperatorApi>) -> Result<OperatorApi, Rejection> {
     let why = "the API for operators is disabled: set overrides.operator_api.enabled to true";
     api.ok_or_else(|| Rejection::new(StatusCode::NOT_FOUND, why))
+}
+
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
+    ApiRoutes::new()
+        .route(
+            Operation::new::<OverridesResponse>(
+                "getOverrides",
+                "tenants/{tenant}/overrides",
+                Access::Staff,
+                "The operator's settings for a tenant",
+            )
+            .errors(&[API_OFF]),
+            show,
+        )
+        .route(
+            Operation::new::<ChangeResponse>(
+                "changeOverrides",
+                "tenants/{tenant}/overrides",
+                Access::Admin,
+                "Change some of the operator's settings",
+            )
+            .query::<ChangeQuery>()
+            .body::<ChangeRequest>("PATCH")
+            .errors(&[API_OFF, OTHER_VERSION, TOO_LARGE, STORE_FULL]),
+            change,
+        )
+        .route(
+            Operation::new::<ChangeResponse>(
+                "replaceOverrides",
+                "tenants/{tenant}/overrides",
+                Access::Admin,
+                "Replace all of the operator's settings",
+            )
+            .query::<ChangeQuery>()
+            .body::<ChangeRequest>("PUT")
+            .errors(&[
+                API_OFF,
+                OTHER_VERSION,
+                TOO_LARGE,
+                (409, "A later version has written the record."),
+                (428, "`If-Match` is missing."),
+                STORE_FULL,
+            ]),
+            change,
+        )
+        .route(
+            Operation::new::<HistoryResponse>(
+                "getHistory",
+                "tenants/{tenant}/overrides/history",
+                Access::Staff,
+                "The changes of a tenant's settings",
+            )
+            .errors(&[API_OFF]),
+            history,
+        )
+        .route(
+            Operation::new::<ChangeResponse>(
+                "rollBackOverrides",
+                "tenants/{tenant}/overrides/rollback",
+                Access::Admin,
+                "Go back to an earlier version",
+            )
+            .query::<ChangeQuery>()
+            .body::<RollbackRequest>("POST")
+            .errors(&[
+                (404, "The version is not in the history, or the API is off."),
+                OTHER_VERSION,
+                STORE_FULL,
+            ]),
+            change,
+        )
 }
 
 async fn show(

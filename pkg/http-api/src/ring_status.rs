@@ -6,13 +6,12 @@ mod problems;
 use std::collections::{BTreeSet, HashMap};
 
 use api::ring::{ForgetRequest, LargeTenant, MemberSummary, RingResponse};
-use axum::Json;
-use axum::Router;
 use axum::extract::{Query, State};
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use axum::{Json, Router};
 use generator::shard_settings;
 use model::TenantId;
 use overrides::Overrides;
@@ -21,6 +20,9 @@ use ring::{ForgetError, MemberStatus, Ring, shares};
 use serde::Deserialize;
 
 pub use self::problems::own_problems;
+use crate::access_rules::Access;
+use crate::api_routes::ApiRoutes;
+use crate::openapi::operation::Operation;
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
 use crate::web_pages::html_page;
@@ -42,7 +44,7 @@ pub fn routes(ring: Ring, overrides: Option<Overrides>) -> Router {
     Router::new()
         .route("/ring", get(page))
         .route("/memberlist", get(page))
-        .route("/api/v1/cluster", get(json))
+        .merge(api_routes().router)
         .with_state((ring, overrides))
 }
 
@@ -54,6 +56,20 @@ pub fn admin_routes(ring: Ring) -> Router {
     Router::new()
         .route("/ring/forget", post(forget))
         .with_state(ring)
+}
+
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<(Ring, Option<Overrides>)> {
+    ApiRoutes::new().route(
+        Operation::new::<RingResponse>(
+            "getCluster",
+            "cluster",
+            Access::Staff,
+            "The nodes of the cluster",
+        )
+        .errors(&[(404, "The process is not part of a cluster.")]),
+        json,
+    )
 }
 
 async fn json(State((ring, overrides)): State<(Ring, Option<Overrides>)>) -> Json<RingResponse> {

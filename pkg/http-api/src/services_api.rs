@@ -10,7 +10,6 @@ use api::services::{ServiceResponse, ServicesResponse};
 use api::tenants::MissingNode;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
-use axum::routing::get;
 use axum::{Json, Router};
 use diagnostics::{ActivityReport, InspectionReport};
 use generator::Generator;
@@ -21,6 +20,9 @@ use serde::{Deserialize, Serialize};
 use server::Tenancy;
 use server::tenancy::TenantError;
 
+use crate::access_rules::Access;
+use crate::api_routes::ApiRoutes;
+use crate::openapi::operation::Operation;
 use crate::rejection::Rejection;
 
 /// Timeout for other nodes, so that a page appears within a second.
@@ -79,12 +81,7 @@ pub(crate) struct ServiceQuery {
 impl Services {
     /// Returns the routes.
     pub fn routes(self) -> Router {
-        Router::new()
-            .route("/api/v1/service-map", get(map))
-            .route("/api/v1/services", get(list))
-            .route("/api/v1/service", get(one))
-            .route("/api/v1/problems", get(problems))
-            .with_state(self)
+        api_routes().router.with_state(self)
     }
 
     /// Returns the activity on this node; `None` if the tenant has sent no spans to it.
@@ -171,6 +168,49 @@ impl Services {
             Rejection::new(error.http_status(), format!("{error}, or add ?tenant="))
         })
     }
+}
+
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<Services> {
+    ApiRoutes::new()
+        .route(
+            Operation::new::<ProblemsResponse>(
+                "getProblems",
+                "problems",
+                Access::TenantReader,
+                "The origins of problems",
+            ),
+            problems,
+        )
+        .route(
+            Operation::new::<ServicesResponse>(
+                "getServiceMap",
+                "service-map",
+                Access::TenantReader,
+                "Services and their calls",
+            ),
+            map,
+        )
+        .route(
+            Operation::new::<ServicesResponse>(
+                "listServices",
+                "services",
+                Access::TenantReader,
+                "Services without their calls",
+            ),
+            list,
+        )
+        .route(
+            Operation::new::<ServiceResponse>(
+                "getService",
+                "service",
+                Access::TenantReader,
+                "One service in detail",
+            )
+            .query::<ServiceQuery>()
+            .errors(&[(404, "The tenant has no service of this name.")]),
+            one,
+        )
 }
 
 async fn map(

@@ -16,12 +16,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::accounts::TenantState;
+use api::attention::AttentionResponse;
+use api::kafka::KafkaResponse;
 use api::settings::SettingsStatus;
-use api::tenants::{EffectiveSetting, MissingNode, TenantResponse, TenantsResponse};
-use axum::Json;
-use axum::Router;
+use api::tenants::{
+    CardinalityResponse, EffectiveSetting, MissingNode, TenantResponse, TenantsResponse,
+};
 use axum::extract::{Path, Query, State};
-use axum::routing::get;
+use axum::{Json, Router};
 use deletion::TenantGuard;
 use distributor::DistributorMetrics;
 use generator::Generator;
@@ -34,15 +36,20 @@ use remote_write::RemoteWrite;
 use scheduler::Scheduler;
 use serde::Deserialize;
 
+use self::cardinality::CardinalityQuery;
 use self::merge_nodes::{MergedTenant, NodeTenantStatus};
-pub(crate) use self::own_status::restrict_to_tenant;
 use self::pagination::{Sort, parse_position, select_page};
 use self::tenant_status::SortKeysRequest;
-use crate::access_rules::IsOperator;
-use crate::attention;
-pub use crate::attention::process_rules::ProcessState;
+use crate::access_rules::{Access, IsOperator};
+use crate::api_routes::ApiRoutes;
+use crate::attention::{self, AttentionQuery};
+use crate::openapi::errors::UNKNOWN_TENANT;
+use crate::openapi::operation::Operation;
 use crate::rejection::Rejection;
 use crate::settings_view::SettingsView;
+
+pub(crate) use self::own_status::restrict_to_tenant;
+pub use crate::attention::process_rules::ProcessState;
 
 /// Asks for the sort keys of all tenants.
 pub(crate) const STANDINGS: Call<SortKeysRequest, BTreeMap<String, u64>> =
@@ -162,20 +169,9 @@ impl Tenants {
 
     /// Returns the routes. None of them changes anything.
     pub fn routes(self) -> Router {
-        Router::new()
-            .route("/api/v1/attention", get(attention::list))
-            .route("/api/v1/kafka", get(crate::kafka_status::show))
-            .route("/api/v1/tenants", get(list))
-            .route("/api/v1/tenants/{tenant}", get(one))
-            .route(
-                "/api/v1/tenants/{tenant}/cardinality",
-                get(cardinality::page),
-            )
-            .route("/api/v1/tenants/{tenant}/settings", get(settings))
-            .route(
-                "/api/v1/tenants/{tenant}/settings/status",
-                get(settings_status),
-            )
+        api_routes()
+            .router
+            .merge(health_routes().router)
             .with_state(self)
     }
 
@@ -293,6 +289,85 @@ impl Tenants {
         let sums = names.iter().filter_map(|name| sums.remove(name));
         (sums.map(MergedTenant::finish).collect(), missing)
     }
+}
+
+/// Declares the routes about problems of all tenants.
+pub(crate) fn health_routes() -> ApiRoutes<Tenants> {
+    ApiRoutes::new()
+        .route(
+            Operation::new::<AttentionResponse>(
+                "getAttention",
+                "attention",
+                Access::Staff,
+                "Tenants and nodes that need attention",
+            )
+            .query::<AttentionQuery>(),
+            attention::list,
+        )
+        .route(
+            Operation::new::<KafkaResponse>(
+                "getKafka",
+                "kafka",
+                Access::Staff,
+                "Lag and problems of reading from Kafka",
+            ),
+            crate::kafka_status::show,
+        )
+}
+
+/// Declares the routes below `/api/v1/tenants`.
+pub(crate) fn api_routes() -> ApiRoutes<Tenants> {
+    ApiRoutes::new()
+        .route(
+            Operation::new::<TenantsResponse>(
+                "listTenants",
+                "tenants",
+                Access::Staff,
+                "The tenants, with plan and state",
+            )
+            .query::<ListQuery>(),
+            list,
+        )
+        .route(
+            Operation::new::<TenantResponse>(
+                "getTenant",
+                "tenants/{tenant}",
+                Access::TenantOrStaff,
+                "The status of a tenant",
+            )
+            .query::<OneQuery>()
+            .errors(&[(404, "The tenant is unknown or deleted.")]),
+            one,
+        )
+        .route(
+            Operation::new::<CardinalityResponse>(
+                "getCardinality",
+                "tenants/{tenant}/cardinality",
+                Access::TenantOrStaff,
+                "The metrics, labels and values of a tenant's series",
+            )
+            .query::<CardinalityQuery>()
+            .errors(&[UNKNOWN_TENANT, (409, "The processor cannot be tried now.")]),
+            cardinality::page,
+        )
+        .route(
+            Operation::new::<Vec<EffectiveSetting>>(
+                "listSettings",
+                "tenants/{tenant}/settings",
+                Access::TenantOrStaff,
+                "The settings in force, each with its layer",
+            ),
+            settings,
+        )
+        .route(
+            Operation::new::<SettingsStatus>(
+                "getSettingsStatus",
+                "tenants/{tenant}/settings/status",
+                Access::TenantOrStaff,
+                "The plan, the last reload and rejected settings",
+            ),
+            settings_status,
+        )
 }
 
 async fn list(

@@ -1,19 +1,21 @@
 //! `/api/v1/usage` and `/api/v1/tenants/{tenant}/usage`: the usage of a month, for invoices.
 
 use api::usage::{TenantUsageResponse, UsageResponse};
+use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Json, Router};
 use model::TenantId;
 use overrides::{Month, UsageStore};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use telemetry::error_chain;
 
-use crate::access_rules::IsOperator;
+use crate::access_rules::{Access, IsOperator};
+use crate::api_routes::ApiRoutes;
+use crate::openapi::errors::API_OFF;
+use crate::openapi::operation::Operation;
 use crate::operator_api::OperatorApi;
 use crate::rejection::Rejection;
 
@@ -80,11 +82,42 @@ impl UsageQuery {
     }
 }
 
-pub(crate) fn routes() -> Router<Option<OperatorApi>> {
-    Router::new()
-        .route("/api/v1/usage", get(json))
-        .route("/api/v1/usage.csv", get(csv))
-        .route("/api/v1/tenants/{tenant}/usage", get(of_tenant))
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
+    ApiRoutes::new()
+        .route(
+            Operation::new::<UsageResponse>(
+                "getUsage",
+                "usage",
+                Access::Staff,
+                "The usage of all tenants in a month",
+            )
+            .query::<UsageQuery>()
+            .errors(&[API_OFF]),
+            json,
+        )
+        .route(
+            Operation::new::<String>(
+                "getUsageCsv",
+                "usage.csv",
+                Access::Staff,
+                "The usage of all tenants in a month, as CSV",
+            )
+            .query::<UsageQuery>()
+            .errors(&[API_OFF]),
+            csv,
+        )
+        .route(
+            Operation::new::<TenantUsageResponse>(
+                "getTenantUsage",
+                "tenants/{tenant}/usage",
+                Access::TenantOrStaff,
+                "A tenant's usage on each day of a month",
+            )
+            .query::<UsageQuery>()
+            .errors(&[API_OFF]),
+            of_tenant,
+        )
 }
 
 async fn json(

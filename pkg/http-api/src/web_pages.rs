@@ -12,6 +12,7 @@ mod viewer;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::receivers::ReceiversResponse;
 use api::services::ServicesResponse;
 use api::usage::TenantUsageResponse;
 use axum::extract::{Path, Query, State};
@@ -35,9 +36,11 @@ use ui::{Frame, SpanAccess, assets};
 
 pub use self::denied::explain_denials;
 use self::viewer::Viewer;
-use crate::access_rules::IsOperator;
+use crate::access_rules::{Access, IsOperator};
+use crate::api_routes::ApiRoutes;
 use crate::listener::OpenListener;
 use crate::missing_service::{MissingQuery, MissingServices};
+use crate::openapi::operation::Operation;
 use crate::operator_api::OperatorApi;
 use crate::rejection::Rejection;
 use crate::ring_status;
@@ -136,7 +139,7 @@ impl Ui {
             .route("/trace", get(span_pages::trace))
             .route("/why", get(span_pages::why::page))
             .route("/choose-tenant", get(choose_tenant))
-            .route("/api/v1/receivers", get(receivers))
+            .merge(api_routes().router)
             .merge(of_all_tenants)
             .with_state(self)
     }
@@ -198,6 +201,20 @@ pub fn html_page(page: String) -> Response {
 fn problem(frame: &Frame, status: StatusCode, title: &str, text: &str) -> Response {
     let page = ui::session::problem_page(frame, title, text);
     (status, html_page(page)).into_response()
+}
+
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<Ui> {
+    ApiRoutes::new().route(
+        Operation::new::<ReceiversResponse>(
+            "getReceivers",
+            "receivers",
+            Access::TenantReader,
+            "The addresses for traces",
+        )
+        .errors(&[(404, "The listener has no web pages.")]),
+        receivers,
+    )
 }
 
 async fn asset(Path(file): Path<String>) -> Response {

@@ -1,3 +1,5 @@
+use api::log_level::LOG_LEVEL;
+
 use super::*;
 
 #[test]

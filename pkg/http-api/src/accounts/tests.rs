@@ -1,7 +1,9 @@
 use std::time::Duration;
 
 use api::accounts::{CreateRequest, IssueRequest, RevokeRequest, RotateRequest, StateRequest};
+use axum::Router;
 use axum::body::Body;
+use axum::routing::post;
 use lifecycle::{Shutdown, TaskGroup};
 use model::Clock;
 use overrides::{

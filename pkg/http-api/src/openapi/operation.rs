@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::Method;
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use server::authentication::RequiredAccess;
 
-use crate::access_rules::required_access;
-use crate::listener::ListenerKind;
+use crate::access_rules::Access;
 
 /// Statuses of errors, each with its meaning.
-pub(super) type Errors = &'static [(u16, &'static str)];
+pub(crate) type Errors = &'static [(u16, &'static str)];
 
 type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
@@ -35,12 +33,13 @@ const COMMON_ERRORS: Errors = &[
     ),
 ];
 
-/// A method and a path.
+/// A method and a path, with their access and their description.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Operation {
-    pub(super) method: &'static str,
+pub(crate) struct Operation {
+    pub(crate) method: &'static str,
     /// The path after `/api/v1/`.
-    pub(super) path: &'static str,
+    pub(crate) path: &'static str,
+    pub(crate) access: Access,
     /// The name of the function in generated clients.
     id: &'static str,
     summary: &'static str,
@@ -53,15 +52,17 @@ pub(super) struct Operation {
 
 impl Operation {
     /// Returns a GET operation that responds with `R`.
-    pub(super) const fn new<R: JsonSchema>(
+    pub(crate) const fn new<R: JsonSchema>(
         id: &'static str,
         path: &'static str,
+        access: Access,
         summary: &'static str,
     ) -> Self {
         let response = SchemaGenerator::subschema_for::<R>;
         Self {
             method: "GET",
             path,
+            access,
             id,
             summary,
             query: None,
@@ -73,45 +74,54 @@ impl Operation {
     }
 
     /// Adds the fields of `Q` as query parameters.
-    pub(super) const fn query<Q: JsonSchema>(mut self) -> Self {
+    pub(crate) const fn query<Q: JsonSchema>(mut self) -> Self {
         self.query = Some(Q::json_schema);
         self
     }
 
     /// Sets the method and the body.
-    pub(super) const fn body<B: JsonSchema>(mut self, method: &'static str) -> Self {
+    pub(crate) const fn body<B: JsonSchema>(mut self, method: &'static str) -> Self {
         self.method = method;
         self.body = Some(B::json_schema);
         self
     }
 
     /// Sets the method of an operation without a body.
-    pub(super) const fn method(mut self, method: &'static str) -> Self {
+    pub(crate) const fn method(mut self, method: &'static str) -> Self {
         self.method = method;
         self
     }
 
     /// Sets the errors of the handler. With 412 the operation takes `If-Match`, and with 428 it requires it.
-    pub(super) const fn errors(mut self, errors: Errors) -> Self {
+    pub(crate) const fn errors(mut self, errors: Errors) -> Self {
         self.errors = errors;
         self
     }
 
     /// Notes that only the admin listener has the route.
-    pub(super) const fn admin_only(mut self) -> Self {
+    pub(crate) const fn admin_only(mut self) -> Self {
         self.is_admin_only = true;
         self
     }
 
     /// Returns the path from the root.
-    pub(super) fn full_path(&self) -> String {
+    pub(crate) fn full_path(&self) -> String {
         format!("/api/v1/{}", self.path)
     }
 
+    /// Matches a path after `/api/v1/`. Returns its tenant, which is empty if the operation has none.
+    pub(crate) fn tenant_in<'p>(&self, path: &'p str) -> Option<&'p str> {
+        let Some((before, after)) = self.path.split_once("{tenant}") else {
+            return (self.path == path).then_some("");
+        };
+        let rest = path.strip_prefix(before)?;
+        let (tenant, page) = rest.split_once('/').unwrap_or((rest, ""));
+        (page == after.trim_start_matches('/')).then_some(tenant)
+    }
+
     /// Returns the operation object, and adds the types of its response to `schemas`.
-    pub(super) fn describe(&self, schemas: &mut SchemaGenerator) -> Value {
-        let method = self.method.parse().unwrap_or(Method::GET);
-        let access = required_access(ListenerKind::Api, "", &method, &self.full_path());
+    pub(crate) fn describe(&self, schemas: &mut SchemaGenerator) -> Value {
+        let access = self.access.required("");
         let content = |schema: Schema| json!({"application/json": {"schema": schema}});
         let success = match self.path.rsplit_once('.') {
             Some((_, "csv")) => json!({"text/csv": {"schema": (self.response)(schemas)}}),
@@ -207,7 +217,7 @@ impl Operation {
 }
 
 /// Returns the responses that operations refer to.
-pub(super) fn common_errors() -> Map<String, Value> {
+pub(crate) fn common_errors() -> Map<String, Value> {
     let errors = COMMON_ERRORS.iter();
     errors
         .map(|(status, meaning)| (format!("Error{status}"), error(meaning)))
