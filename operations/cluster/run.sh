@@ -44,7 +44,7 @@ while [ $# -gt 0 ]; do
     --rate) rate=$(number "$1" "${2:-}" 100000000) ;;
     --dir) directory=${2?--dir needs a directory} ;;
     *)
-      sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p}' "${BASH_SOURCE[0]}" >&2
+      sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p;}' "${BASH_SOURCE[0]}" >&2
       [ "$1" != --help ] || exit 0
       exit 2
       ;;

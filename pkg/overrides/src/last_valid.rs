@@ -94,7 +94,12 @@ impl LastValid {
             return Ok(());
         }
         fs::create_dir_all(directory)?;
-        Replacement::of(&path).private().write(&bytes)
+        // A distributor can share the directory with a generator.
+        let unfinished = directory.join(format!(".tmp{:016x}", rand::random::<u64>()));
+        Replacement::of(&path)
+            .via(unfinished)
+            .private()
+            .write(&bytes)
     }
 
     /// Returns the saved settings, and whether they can replace the whole runtime file.

@@ -16,7 +16,7 @@
 //! Beside this path, `handover` moves undelivered samples from a generator that stops to another, and
 //! [`inspect`] reads a spool for `spanmillctl`.
 //!
-//! A tenant's settings arrive as [`TenantDestinations`]; `overrides` defines them. Its limits on
+//! A tenant's settings arrive as [`TenantDestinations`]; `tenant-config` defines them. Its limits on
 //! disk are in [`SpoolConfig`], and each lost sample is counted with a [`DropReason`].
 
 mod client;

@@ -234,7 +234,11 @@ fn replace(
     let replacement = Replacement::of(path).via(&unfinished).private();
     replacement.prepare(write).map_err(failed)?;
     check(&unfinished)?;
-    replacement.finish().map_err(failed)
+    match replacement.finish() {
+        // Not every directory of an operator can be synced.
+        Err(_) if fs::read(path).is_ok_and(|now| now == text.as_bytes()) => Ok(()),
+        result => result.map_err(failed),
+    }
 }
 
 #[cfg(test)]
