@@ -64,6 +64,8 @@ pub use snapshot::explanation::ExplainedSetting;
 pub use snapshot::setting_warnings::SettingWarning;
 pub use store_identity::StoreIdentity;
 pub use stored_layers::StoredLayers;
+// Rustdoc 1.95 panics if it inlines `TenantConfig::series_settings`.
+#[doc(no_inline)]
 pub use tenant_config::{
     AllowedAddresses, Author, Compatibility, CostAttributionConfig, CounterLabel, CounterQuery,
     DimensionMapping, EdgeSide, EndpointConfig, EventsConfig, FilterPolicy, HistogramMode,
