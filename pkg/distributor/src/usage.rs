@@ -15,13 +15,12 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use model::{Clock, TenantId};
 use otlp::fields::{request, resource_spans, scope_spans};
 use otlp::{KeyValue, ResourceSpans, Span};
 use overrides::Overrides;
 use parking_lot::{Mutex, RwLock};
-use server::gzip;
+use server::{Access, Route, RouteTable, gzip};
 
 use self::byte_shares::{SpanContent, Submessage, submessages};
 use self::labels::{LabelMapping, LabelValues};
@@ -120,9 +119,16 @@ impl UsageTracker {
 
     /// Returns the route `/usage_metrics`, which Prometheus scrapes.
     pub fn routes(&self) -> Router {
-        Router::new()
-            .route(PATH, get(usage_metrics))
-            .with_state(self.clone())
+        Self::route_table().router.with_state(self.clone())
+    }
+
+    /// Declares the route.
+    pub fn declared_routes() -> Vec<Route> {
+        Self::route_table().routes
+    }
+
+    fn route_table() -> RouteTable<Self> {
+        RouteTable::default().get(PATH, Access::Monitoring, usage_metrics)
     }
 
     /// Returns all usage in Prometheus' text format 0.0.4; `None` if this is disabled.

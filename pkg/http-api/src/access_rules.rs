@@ -1,137 +1,185 @@
-//! Access rules: the credential that each listener and path requires. Routes below `/api/v1` declare theirs beside
-//! their handlers.
+//! Access rules: collects the [`Route`]s that modules declare, and finds the permissions that a request requires.
+//!
+//! A route without a declaration responds 501. Requests without a route have rules of their own, in `unrouted`.
+
+mod unrouted;
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use axum::extract::FromRequestParts;
-use axum::http::Method;
+use axum::Router;
+use axum::extract::{FromRequestParts, MatchedPath, Request};
 use axum::http::request::Parts;
-use distributor::RECORD_PUSHES;
-use node::cluster::{COUNT_RECORDS, EXCHANGE, HEARTBEAT, NODE_SCRAPE_PREFIX};
-use node::push_services::TAKE_SAMPLES;
-use node::readiness::GRPC_HEALTH;
-use node::rpc::NodeMethod;
+use axum::http::{Method, StatusCode};
+use axum::middleware::{Next, from_fn};
+use axum::response::IntoResponse as _;
+use distributor::{Distributor, UsageTracker};
 use percent_encoding::percent_decode_str;
-use query_api::GENERATOR_QUERIES;
-use server::authentication::{BrowserPages, Permissions, RequiredAccess, Role};
-use server::nodes::{NODE_PUSH, NODE_PUSH_ALL, NODE_TAKE_ALL_EDGES, NODE_TAKE_EDGES};
+use query_api::TraceqlApi;
+use server::authentication::{BrowserPages, Permissions, RequiredAccess, Role, sign_in_routes};
+use server::grpc::Health;
+use server::{Access, Route};
 
 use crate::api_routes::OPERATIONS;
 use crate::listener::ListenerKind;
-use crate::web_pages::html_page;
+use crate::openapi::operation::Operation;
+use crate::rejection::Rejection;
+use crate::{
+    generator_commands, overrides_api, overrides_status, ring_status, status_pages, web_pages,
+};
 
-/// Calls from other nodes. The handlers of these paths authenticate them.
-const NODE_METHODS: [&str; 9] = [
-    COUNT_RECORDS,
-    EXCHANGE,
-    HEARTBEAT,
-    NODE_PUSH,
-    NODE_PUSH_ALL,
-    NODE_TAKE_EDGES,
-    NODE_TAKE_ALL_EDGES,
-    RECORD_PUSHES,
-    TAKE_SAMPLES,
-];
-
-/// Roles that may see metrics about all tenants: operators and their Prometheus.
-const OPERATOR_ROLES: &[Role] = &[Role::Read, Role::Admin];
-
-/// Pages about one tenant. The viewer chooses the tenant if there are several.
-const PAGES_OF_A_TENANT: [&str; 7] = [
-    "/",
-    "/tenant",
-    "/services",
-    "/service",
-    "/missing",
-    "/send",
-    "/choose-tenant",
-];
-
-/// Pages about the spans of one tenant.
-const SPAN_PAGES: [&str; 3] = ["/query", "/trace", "/why"];
-
-/// Pages about all tenants.
-const PAGES_OF_ALL_TENANTS: [&str; 6] = [
-    ui::usage::PATH,
-    ui::account::PATH,
-    ui::change_settings::PATH,
-    "/attention",
-    "/tenants",
-    "/cluster",
-];
+static PAGES: LazyLock<Vec<Route>> = LazyLock::new(web_pages::declared_routes);
 
 /// The pages for browsers, on the HTTP API and on the admin listener.
 pub const BROWSER_PAGES: BrowserPages = BrowserPages {
-    has: |path| {
-        let pages = PAGES_OF_A_TENANT.iter().chain(&SPAN_PAGES);
-        pages.chain(&PAGES_OF_ALL_TENANTS).any(|page| *page == path)
-    },
-    has_form: |path| path == ui::change_settings::PATH || path == ui::account::PATH,
-    sign_in: |next, problem| html_page(ui::session::login_page(next, problem)),
+    has: |path| find(&PAGES, &Method::GET, path).is_some(),
+    has_form: |path| find(&PAGES, &Method::POST, path).is_some(),
+    sign_in: |next, problem| web_pages::html_page(ui::session::login_page(next, problem)),
 };
 
-/// The callers of a route below `/api/v1` on the HTTP API. The admin listener admits only administrators, unless the
-/// route is public.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Access {
-    /// Any caller, without a credential.
-    Public,
-    /// `read` for the tenant that the header or the query names.
-    TenantReader,
-    /// `read` for the tenant in the path, or as [`Access::Staff`].
-    TenantOrStaff,
-    /// `admin` or `support` for all tenants.
-    Staff,
-    /// `admin` for all tenants.
-    Admin,
-}
-
-impl Access {
-    /// Returns the permissions for a request with this tenant in its path.
-    pub(crate) fn required(self, tenant: &str) -> RequiredAccess {
-        match self {
-            Self::Public => RequiredAccess::Public,
-            Self::TenantReader => RequiredAccess::Tenant(Role::Read),
-            Self::TenantOrStaff => {
-                // The handler decodes the id, too.
-                let tenant = percent_decode_str(tenant).decode_utf8_lossy();
-                RequiredAccess::TenantStatus(Some(tenant.into_owned()))
-            }
-            Self::Staff => RequiredAccess::AllTenants(Role::STAFF),
-            Self::Admin => RequiredAccess::AllTenants(&[Role::Admin]),
-        }
-    }
-}
-
-/// Returns the access that a route below `/api/v1` declares.
-fn declared_access(method: &Method, path: &str) -> Option<RequiredAccess> {
-    let path = path.strip_prefix("/api/v1/")?;
-    let of = |method: &str| {
-        let mut operations = OPERATIONS.iter().filter(|it| it.method == method);
-        operations.find_map(|it| Some((it.access, it.tenant_in(path)?)))
-    };
-    let (access, tenant) = match method.as_str() {
-        "HEAD" => of("GET"),
-        // Other methods get 405. On a path for all callers or only for administrators, the same callers see that.
-        method => of(method).or_else(|| {
-            of("GET").filter(|(access, _)| matches!(access, Access::Public | Access::Admin))
-        }),
-    }?;
-    Some(access.required(tenant))
-}
-
-/// Returns whether a path of the HTTP API or the admin listener needs no credential.
-fn is_public(method: &Method, path: &str) -> bool {
-    path == "/ready"
-        || is_sign_in_path(path)
-        || declared_access(method, path) == Some(RequiredAccess::Public)
+/// The declared routes of all listeners, including routes that this process does not serve.
+#[derive(Debug)]
+pub struct AccessRules {
+    /// The prefix of the HTTP API.
+    pub(crate) prefix: String,
+    /// The routes of the HTTP API that the prefix moves, without it.
+    prefixed: Vec<Route>,
+    /// All other routes. The admin listener also has those of the HTTP API.
+    listeners: Vec<(ListenerKind, Vec<Route>)>,
 }
 
 /// Whether a request is from an operator or support, who may see files, destinations and nodes. Without
 /// authentication it is true, so ports that tenants share must not have the route.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IsOperator(pub(crate) bool);
+
+/// The access of a request, and the tenant in its path, which is empty if there is none.
+type Rule<'p> = (Access, &'p str);
+
+impl AccessRules {
+    /// Collects the declarations. `prefix` is that of the HTTP API, and `traces_path` the path for OTLP/HTTP.
+    pub fn new(prefix: &str, traces_path: &str) -> Self {
+        let api = [
+            sign_in_routes(),
+            status_pages::declared_routes(),
+            overrides_status::declared_routes(),
+            ring_status::route_table().routes,
+            UsageTracker::declared_routes(),
+            PAGES.clone(),
+            web_pages::asset_table().routes,
+            OPERATIONS.iter().filter_map(Operation::route).collect(),
+            TraceqlApi::declared_grpc_routes(),
+        ];
+        let prefixed = [
+            node::scrape_endpoint::declared_routes(""),
+            overrides_api::declared_routes(),
+            TraceqlApi::declared_routes(),
+        ];
+        let admin = [
+            ring_status::admin_table().routes,
+            generator_commands::declared_routes(),
+        ];
+        let internal = [
+            node::internal_routes::declared_routes(),
+            TraceqlApi::declared_generator_routes(),
+            vec![Health::declared_route()],
+        ];
+        Self {
+            prefix: prefix.to_owned(),
+            prefixed: prefixed.concat(),
+            listeners: vec![
+                (ListenerKind::Internal, internal.concat()),
+                (ListenerKind::OtlpGrpc, Distributor::declared_grpc_routes()),
+                (
+                    ListenerKind::OtlpHttp,
+                    Distributor::declared_http_routes(traces_path),
+                ),
+                (ListenerKind::Zipkin, Distributor::declared_zipkin_routes()),
+                (
+                    ListenerKind::JaegerGrpc,
+                    Distributor::declared_jaeger_grpc_routes(),
+                ),
+                (
+                    ListenerKind::JaegerThriftHttp,
+                    Distributor::declared_jaeger_http_routes(),
+                ),
+                (ListenerKind::Api, api.concat()),
+                (ListenerKind::Admin, admin.concat()),
+            ],
+        }
+    }
+
+    /// Returns the permissions that a request to a listener requires if authentication is on.
+    pub fn required(&self, kind: ListenerKind, method: &Method, path: &str) -> RequiredAccess {
+        let own = || find(self.routes(kind), method, path);
+        let (access, tenant) = match kind {
+            ListenerKind::Api => self.api_rule(method, path),
+            // The admin listener admits only credentials for all tenants.
+            ListenerKind::Admin => match own().unwrap_or_else(|| self.api_rule(method, path)) {
+                (Access::Public, _) => (Access::Public, ""),
+                (Access::SpanViewer, _) => return RequiredAccess::AllTenants(&[Role::Spans]),
+                _ => (Access::Admin, ""),
+            },
+            // Browsers send CORS preflight requests without credentials.
+            ListenerKind::OtlpHttp | ListenerKind::Zipkin | ListenerKind::JaegerThriftHttp
+                if method == Method::OPTIONS =>
+            {
+                (Access::Public, "")
+            }
+            _ => own().unwrap_or_else(|| (unrouted::on_ingest_port(kind, path), "")),
+        };
+        permissions(access, tenant)
+    }
+
+    /// Returns whether a listener has a declaration with this path, as it is written in the router.
+    pub fn declares(&self, kind: ListenerKind, path: &str) -> bool {
+        let has = |routes: &[Route], path: &str| routes.iter().any(|route| route.path == path);
+        has(self.routes(kind), path)
+            || match kind {
+                ListenerKind::Api => path
+                    .strip_prefix(&self.prefix)
+                    .is_some_and(|path| has(&self.prefixed, path)),
+                ListenerKind::Admin => has(self.routes(ListenerKind::Api), path),
+                _ => false,
+            }
+    }
+
+    /// Switches off the routes of a listener that have no declaration, so the first test of such a route fails.
+    /// Listeners that accept spans have this check only in debug builds, because each layer costs allocations.
+    pub fn reject_undeclared(self: Arc<Self>, kind: ListenerKind, routes: Router) -> Router {
+        if kind.accepts_spans() && !cfg!(debug_assertions) {
+            return routes;
+        }
+        routes.layer(from_fn(move |request: Request, next: Next| {
+            let path = request.extensions().get::<MatchedPath>();
+            let is_undeclared = path.is_some_and(|path| !self.declares(kind, path.as_str()));
+            async move {
+                if is_undeclared {
+                    let message = "this route does not declare its access";
+                    return Rejection::new(StatusCode::NOT_IMPLEMENTED, message).into_response();
+                }
+                next.run(request).await
+            }
+        }))
+    }
+
+    fn routes(&self, kind: ListenerKind) -> &[Route] {
+        let listener = self.listeners.iter().find(|(own, _)| *own == kind);
+        listener.map_or(&[], |(_, routes)| routes)
+    }
+
+    fn api_rule<'p>(&self, method: &Method, path: &'p str) -> Rule<'p> {
+        let declared = |routes: &[Route], path: &'p str| {
+            find(routes, method, path).or_else(|| unrouted::wrong_method(routes, path))
+        };
+        let below_prefix = path.strip_prefix(&self.prefix).unwrap_or(path);
+        declared(self.routes(ListenerKind::Api), path)
+            // If the prefix moves a route into a reserved area, such as `/status`, it gets the access of that area.
+            .or_else(|| unrouted::in_reserved_area(method, path, below_prefix))
+            .or_else(|| declared(&self.prefixed, below_prefix))
+            .unwrap_or_else(|| (unrouted::on_api(method), ""))
+    }
+}
 
 impl<S: Sync> FromRequestParts<S> for IsOperator {
     type Rejection = Infallible;
@@ -144,127 +192,33 @@ impl<S: Sync> FromRequestParts<S> for IsOperator {
     }
 }
 
-/// Returns whether a path is needed before signing in.
-fn is_sign_in_path(path: &str) -> bool {
-    // The API can be below the prefix `/ui`, but assets have no further directory.
-    let asset = path.strip_prefix("/ui/");
-    matches!(path, "/login" | "/logout") || asset.is_some_and(|file| !file.contains('/'))
+/// Returns the rule of the first route that matches a request.
+fn find<'p>(routes: &[Route], method: &Method, path: &'p str) -> Option<Rule<'p>> {
+    let mut routes = routes.iter().filter(|route| route.has_method(method));
+    routes.find_map(|route| Some((route.access, route.tenant_in(path)?)))
 }
 
-/// Returns the access that a request to a listener requires if authentication is on.
-///
-/// Unknown paths require a credential for their tenant: `GET` needs the role to read, any other
-/// method the role to change settings.
-pub fn required_access(
-    kind: ListenerKind,
-    prefix: &str,
-    method: &Method,
-    path: &str,
-) -> RequiredAccess {
-    match kind {
-        ListenerKind::OtlpGrpc | ListenerKind::JaegerGrpc | ListenerKind::Internal if path.starts_with(GRPC_HEALTH) => {
-            RequiredAccess::Public
+/// Returns the permissions for a request with this tenant in its path.
+pub(crate) fn permissions(access: Access, tenant: &str) -> RequiredAccess {
+    match access {
+        Access::Public | Access::Node => RequiredAccess::Public,
+        Access::TenantWriter => RequiredAccess::Tenant(Role::Write),
+        Access::TenantReader => RequiredAccess::Tenant(Role::Read),
+        Access::TenantAdmin => RequiredAccess::Tenant(Role::Admin),
+        Access::PathTenantReader => RequiredAccess::PathTenant(Role::Read, tenant.to_owned()),
+        Access::TenantOrStaff => {
+            // The handler decodes the id, too.
+            let tenant = percent_decode_str(tenant).decode_utf8_lossy();
+            RequiredAccess::TenantStatus(Some(tenant.into_owned()))
         }
-        ListenerKind::Internal if NODE_METHODS.contains(&path) || NodeMethod::from_path(path).is_some() => {
-            RequiredAccess::Public
-        }
-        ListenerKind::Internal if path.starts_with(NODE_SCRAPE_PREFIX) => RequiredAccess::Public,
-        ListenerKind::Internal if GENERATOR_QUERIES.contains(&path) => {
-            RequiredAccess::Tenant(Role::Spans)
-        }
-        // Browsers send CORS preflight requests without credentials.
-        ListenerKind::OtlpHttp | ListenerKind::Zipkin | ListenerKind::JaegerThriftHttp if method == Method::OPTIONS => {
-            RequiredAccess::Public
-        }
-        ListenerKind::OtlpGrpc
-        | ListenerKind::OtlpHttp
-        | ListenerKind::Zipkin
-        | ListenerKind::JaegerGrpc
-        | ListenerKind::JaegerThriftHttp
-        // These use UDP, so there are no HTTP requests. The configuration rejects them together
-        // with authentication.
-        | ListenerKind::JaegerThriftCompact
-        | ListenerKind::JaegerThriftBinary
-        | ListenerKind::Internal => RequiredAccess::Tenant(Role::Write),
-        ListenerKind::Admin if is_public(method, path) => RequiredAccess::Public,
-        ListenerKind::Admin if SPAN_PAGES.contains(&path) => RequiredAccess::AllTenants(&[Role::Spans]),
-        ListenerKind::Admin => RequiredAccess::AllTenants(&[Role::Admin]),
-        ListenerKind::Api => required_for_api(prefix, method, path),
-    }
-}
-
-/// Returns whether responses of a path contain spans or values of their attributes. Grafana's connection
-/// test is included, so that it fails with a wrong credential.
-fn is_span_path(path: &str) -> bool {
-    const PREFIXES: [&str; 8] = [
-        "/api/echo",
-        "/api/metrics/",
-        "/api/search",
-        "/api/status/buildinfo",
-        "/api/traces/",
-        "/api/v2/search/",
-        "/api/v2/traces/",
-        "/tempopb.",
-    ];
-    PREFIXES.iter().any(|prefix| path.starts_with(prefix))
-}
-
-fn required_for_api(prefix: &str, method: &Method, path: &str) -> RequiredAccess {
-    if is_public(method, path) {
-        return RequiredAccess::Public;
-    }
-    // Checked first, because the prefix can begin like the path of another page.
-    let below_prefix = path.strip_prefix(prefix).unwrap_or(path);
-    if is_span_path(path) || is_span_path(below_prefix) {
-        return RequiredAccess::SeveralTenants(Role::Spans);
-    }
-    if path == "/metrics" || path == "/usage_metrics" {
-        return RequiredAccess::AllTenants(OPERATOR_ROLES);
-    }
-    if let Some(required) = declared_access(method, path) {
-        return required;
-    }
-    let of_tenant = path.strip_prefix("/status/overrides/");
-    if let Some(tenant) = of_tenant.filter(|tenant| !tenant.is_empty()) {
-        return RequiredAccess::PathTenant(Role::Read, tenant.to_owned());
-    }
-    if matches!(*method, Method::GET | Method::HEAD) && path == "/tenant" {
-        return RequiredAccess::TenantStatus(None);
-    }
-    let is_below = |page: &str| {
-        let rest = path.strip_prefix(page);
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
-    // Below `/api/v1`, only requests without a route get here, so a new route needs no entry.
-    let of_operators = [
-        "/status",
-        "/api/v1/tenants",
-        "/api/v1/cluster",
-        "/api/v1/attention",
-        "/api/v1/kafka",
-        "/api/v1/usage",
-        "/api/v1/usage.csv",
-        "/ring",
-        "/memberlist",
-    ];
-    if of_operators.into_iter().any(is_below) || PAGES_OF_ALL_TENANTS.contains(&path) {
-        // The status pages show the configuration of the process, which support does not need.
-        let is_list = matches!(*method, Method::GET | Method::HEAD) && !is_below("/status");
-        return RequiredAccess::AllTenants(if is_list { Role::STAFF } else { &[Role::Admin] });
-    }
-    if below_prefix == "/metrics/generated/targets" {
-        return RequiredAccess::AllTenants(OPERATOR_ROLES);
-    }
-    if SPAN_PAGES.contains(&path) {
-        return RequiredAccess::OptionalTenant(Role::Spans);
-    }
-    if method == Method::GET || method == Method::HEAD {
-        match PAGES_OF_A_TENANT.contains(&path) {
-            true => RequiredAccess::OptionalTenant(Role::Read),
-            false => RequiredAccess::Tenant(Role::Read),
-        }
-    } else {
-        RequiredAccess::Tenant(Role::Admin)
+        Access::SpanReader => RequiredAccess::Tenant(Role::Spans),
+        Access::MultiTenantSpanReader => RequiredAccess::SeveralTenants(Role::Spans),
+        Access::Viewer => RequiredAccess::OptionalTenant(Role::Read),
+        Access::ViewerOrStaff => RequiredAccess::TenantStatus(None),
+        Access::SpanViewer => RequiredAccess::OptionalTenant(Role::Spans),
+        Access::Monitoring => RequiredAccess::AllTenants(&[Role::Read, Role::Admin]),
+        Access::Staff => RequiredAccess::AllTenants(Role::STAFF),
+        Access::Admin => RequiredAccess::AllTenants(&[Role::Admin]),
     }
 }
 

@@ -5,9 +5,6 @@ use std::sync::LazyLock;
 
 use axum::Router;
 use axum::handler::Handler;
-use axum::http::Method;
-use axum::routing::{MethodFilter, on};
-use telemetry::Expected as _;
 
 use crate::openapi::operation::Operation;
 
@@ -51,12 +48,8 @@ impl<S: Clone + Send + Sync + 'static> ApiRoutes<S> {
         operation: Operation,
         handler: impl Handler<T, S>,
     ) -> Self {
-        let method = operation.method.parse::<Method>().ok();
-        let filter = method.and_then(|method| MethodFilter::try_from(method).ok());
-        if let Some(filter) = filter.expected() {
-            self.router = self
-                .router
-                .route(&operation.full_path(), on(filter, handler));
+        if let Some(route) = operation.route() {
+            self.router = route.add_to(self.router, handler);
             self.operations.push(operation);
         }
         self

@@ -10,9 +10,9 @@ use axum::http::StatusCode;
 use axum::{Json, Router};
 use deletion::{DeletionError, TenantDeletionService};
 use model::TenantId;
+use server::Access;
 use telemetry::error_chain;
 
-use crate::access_rules::Access;
 use crate::api_routes::ApiRoutes;
 use crate::openapi::errors::NOT_JSON;
 use crate::openapi::operation::Operation;

@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 use api::listeners::{ListenersResponse, OtherListener};
 use axum::extract::State;
 use axum::{Json, Router};
+use server::Access;
 
-use crate::access_rules::Access;
 use crate::api_routes::ApiRoutes;
 use crate::listener::{ListenerKind, OpenListener};
 use crate::openapi::operation::Operation;

@@ -8,14 +8,17 @@ use std::io;
 
 use axum::Router;
 use axum::http::Method;
-use axum::routing::get;
 use node::operator_commands::{OperatorCommands, PersistedFlag};
 use ring::Ring;
+use server::{Access, Route};
 use telemetry::error_chain;
 use tokio::task::spawn_blocking;
 
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
+
+const DOWNSCALE: &str = "/generator/prepare-downscale";
+const READ_ONLY: &str = "/generator/read-only";
 
 /// Returns the routes. Changes of the read-only flag are announced in the ring at once.
 pub fn routes(operator_commands: OperatorCommands, ring: Ring) -> Router {
@@ -25,8 +28,18 @@ pub fn routes(operator_commands: OperatorCommands, ring: Ring) -> Router {
     } = operator_commands;
     let tell_ring = move |is_read_only| ring.set_read_only(is_read_only);
     Router::new()
-        .merge(page("/generator/prepare-downscale", downscale, |_| {}))
-        .merge(page("/generator/read-only", read_only, tell_ring))
+        .merge(page(DOWNSCALE, downscale, |_| {}))
+        .merge(page(READ_ONLY, read_only, tell_ring))
+}
+
+/// Declares the routes.
+pub(crate) fn declared_routes() -> Vec<Route> {
+    [DOWNSCALE, READ_ONLY].map(flag_routes).concat()
+}
+
+fn flag_routes(path: &str) -> [Route; 3] {
+    [Method::GET, Method::POST, Method::DELETE]
+        .map(|method| Route::new(method, path, Access::Admin))
 }
 
 /// Returns the route of one flag. `changed` is called with its value after each request that may
@@ -37,8 +50,8 @@ fn page(
     changed: impl Fn(bool) + Clone + Send + Sync + 'static,
 ) -> Router {
     let handler = move |method, origin| handle(path, flag, changed, method, origin);
-    let methods = get(handler.clone()).post(handler.clone()).delete(handler);
-    Router::new().route(path, methods)
+    let add = |router, route: &Route| route.add_to(router, handler.clone());
+    flag_routes(path).iter().fold(Router::new(), add)
 }
 
 async fn handle(

@@ -18,12 +18,12 @@ use node::cluster::{Cluster, gather, merge_responses};
 use node::rpc::{Audience, Call, NodeMethod};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use server::Access;
 use telemetry::logging::{self, LEVEL_CHANGES, OWN_TARGETS};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tracing::level_filters::LevelFilter;
 
-use crate::access_rules::Access;
 use crate::api_routes::ApiRoutes;
 use crate::openapi::errors::{NOT_JSON, OPEN_PORT};
 use crate::openapi::operation::Operation;

@@ -14,10 +14,11 @@ use axum::{Extension, Json, Router};
 use model::TenantId;
 use overrides::{Overrides, Processor};
 use serde::Deserialize;
+use server::Access;
 use server::authentication::{Permissions, Role};
 
 use self::diagnosis::DiagnosisInput;
-use crate::access_rules::{Access, IsOperator};
+use crate::access_rules::IsOperator;
 use crate::api_routes::ApiRoutes;
 use crate::openapi::operation::Operation;
 use crate::rejection::Rejection;

@@ -13,9 +13,9 @@ use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
+use server::Access;
 
 use self::operation::Operation;
-use crate::access_rules::Access;
 use crate::api_routes::{ApiRoutes, OPERATIONS};
 use crate::rejection::Rejection;
 

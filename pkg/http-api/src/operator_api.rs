@@ -19,10 +19,9 @@ use scheduler::{JobClass, Scheduler};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::body_reader::BODY_READ_TIMEOUT;
-use server::read_body;
+use server::{Access, read_body};
 use telemetry::error_chain;
 
-use crate::access_rules::Access;
 use crate::api_routes::ApiRoutes;
 use crate::openapi::errors::{API_OFF, OTHER_VERSION, STORE_FULL, TOO_LARGE};
 use crate::openapi::operation::Operation;

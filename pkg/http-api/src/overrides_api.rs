@@ -16,13 +16,13 @@ use axum::extract::{Query, State};
 use axum::http::header::{CONTENT_TYPE, ETAG, IF_MATCH, RETRY_AFTER, WARNING};
 use axum::http::{HeaderMap, Method, Request, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse, Response};
-use axum::routing::{any, get};
+use axum::routing::any;
 use model::TenantId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use server::body_reader::BODY_READ_TIMEOUT;
-use server::{Tenancy, read_body};
+use server::{Access, Route, RouteTable, Tenancy, read_body};
 use telemetry::{Expected as _, LogThrottle};
 
 use self::change_rate_limit::{BURST, ChangePermit, ChangeRateLimiter};
@@ -72,15 +72,29 @@ pub fn routes(prefix: &str, overrides: Option<UserOverrides>, tenancy: Tenancy) 
     let path = format!("{prefix}{PATH}");
     match overrides {
         None => Router::new().route(&path, any(async || (StatusCode::NOT_FOUND, NOT_ENABLED))),
-        Some(overrides) => Router::new()
-            .route(&path, get(show).post(change).patch(change).delete(change))
-            .with_state(Api {
-                overrides,
-                tenancy,
-                rate_limiter: Arc::default(),
-                failures: Arc::new(LogThrottle::new(FAILURE_LOG_INTERVAL)),
-            }),
+        Some(overrides) => route_table(&path).router.with_state(Api {
+            overrides,
+            tenancy,
+            rate_limiter: Arc::default(),
+            failures: Arc::new(LogThrottle::new(FAILURE_LOG_INTERVAL)),
+        }),
     }
+}
+
+/// Declares the routes, without their prefix.
+pub(crate) fn declared_routes() -> Vec<Route> {
+    route_table(PATH).routes
+}
+
+fn route_table(path: &str) -> RouteTable<Api> {
+    RouteTable::default()
+        .get(path, Access::TenantReader, show)
+        .post(path, Access::TenantAdmin, change)
+        .route(Route::new(Method::PATCH, path, Access::TenantAdmin), change)
+        .route(
+            Route::new(Method::DELETE, path, Access::TenantAdmin),
+            change,
+        )
 }
 
 impl Api {

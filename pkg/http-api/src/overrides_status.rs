@@ -9,12 +9,11 @@ use axum::extract::{Path, Query, State};
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use model::TenantId;
 use overrides::{ExplainedSetting, Overrides};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use server::Tenancy;
+use server::{Access, Route, RouteTable, Tenancy};
 use settings::Problems;
 
 use crate::access_rules::IsOperator;
@@ -41,19 +40,31 @@ enum Format {
 
 /// Returns the routes. None of them changes anything.
 pub fn routes(view: SettingsView) -> Router {
-    Router::new()
-        .route("/status/overrides", get(list))
-        .route("/status/overrides/{tenant}", get(explain))
-        .route("/status/runtime_config", get(runtime_config))
-        .with_state(view)
+    route_table().router.with_state(view)
 }
 
 /// Returns the page about one tenant for ports that clients of several tenants use. They only see
 /// the tenant in their own header.
 pub fn routes_of_one(overrides: Overrides) -> Router {
-    Router::new()
-        .route("/status/overrides/{tenant}", get(explain_own))
+    tenant_route()
+        .add_to(Router::new(), explain_own)
         .with_state(SettingsView::new(overrides, None))
+}
+
+/// Declares the routes.
+pub(crate) fn declared_routes() -> Vec<Route> {
+    route_table().routes
+}
+
+fn route_table() -> RouteTable<SettingsView> {
+    RouteTable::default()
+        .get("/status/overrides", Access::Admin, list)
+        .route(tenant_route(), explain)
+        .get("/status/runtime_config", Access::Admin, runtime_config)
+}
+
+fn tenant_route() -> Route {
+    Route::get("/status/overrides/{tenant}", Access::PathTenantReader)
 }
 
 async fn list(

@@ -10,7 +10,6 @@ use axum::extract::{Query, State};
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use axum::{Json, Router};
 use generator::shard_settings;
 use model::TenantId;
@@ -18,9 +17,9 @@ use overrides::Overrides;
 use placement::NodeReport;
 use ring::{ForgetError, MemberStatus, Ring, shares};
 use serde::Deserialize;
+use server::{Access, RouteTable};
 
 pub use self::problems::own_problems;
-use crate::access_rules::Access;
 use crate::api_routes::ApiRoutes;
 use crate::openapi::operation::Operation;
 use crate::rejection::Rejection;
@@ -41,9 +40,8 @@ struct RingQuery {
 /// Returns the read-only routes. `/memberlist` is Tempo's name for the page. Without `overrides` they
 /// name no tenants.
 pub fn routes(ring: Ring, overrides: Option<Overrides>) -> Router {
-    Router::new()
-        .route("/ring", get(page))
-        .route("/memberlist", get(page))
+    route_table()
+        .router
         .merge(api_routes().router)
         .with_state((ring, overrides))
 }
@@ -53,9 +51,19 @@ pub fn routes(ring: Ring, overrides: Option<Overrides>) -> Router {
 /// The body must be JSON. Browsers do not send JSON to other origins without asking first (CORS),
 /// which protects against forged requests.
 pub fn admin_routes(ring: Ring) -> Router {
-    Router::new()
-        .route("/ring/forget", post(forget))
-        .with_state(ring)
+    admin_table().router.with_state(ring)
+}
+
+/// Declares the pages.
+pub(crate) fn route_table() -> RouteTable<(Ring, Option<Overrides>)> {
+    RouteTable::default()
+        .get("/ring", Access::Staff, page)
+        .get("/memberlist", Access::Staff, page)
+}
+
+/// Declares the routes that change the ring.
+pub(crate) fn admin_table() -> RouteTable<Ring> {
+    RouteTable::default().post("/ring/forget", Access::Admin, forget)
 }
 
 /// Declares the routes below `/api/v1`.

@@ -17,10 +17,9 @@ use model::TenantId;
 use node::cluster::{Cluster, NodeResponse, gather, merge_responses};
 use node::rpc::{Audience, Call, NodeMethod};
 use serde::{Deserialize, Serialize};
-use server::Tenancy;
 use server::tenancy::TenantError;
+use server::{Access, Tenancy};
 
-use crate::access_rules::Access;
 use crate::api_routes::ApiRoutes;
 use crate::openapi::operation::Operation;
 use crate::rejection::Rejection;

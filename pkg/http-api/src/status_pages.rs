@@ -10,12 +10,12 @@ use axum::extract::{Query, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{Html, IntoResponse, Response};
-use axum::routing::get;
 use node::readiness::{Readiness, Stage};
 use overrides::Overrides;
 use prometheus_client::registry::Registry;
 use ring::Ring;
 use serde::Deserialize;
+use server::{Access, Route, RouteTable};
 use telemetry::{MetricsRegistry, MetricsText};
 
 use crate::tempo_metric_names::RingMember;
@@ -103,22 +103,33 @@ impl Pages {
     /// Returns the routes. None of them changes anything.
     pub fn routes(self) -> Router {
         let tenant_routes = match &self.tenants {
-            Some(tenants) => Router::new()
-                .route("/status/config", get(config))
+            Some(tenants) => config_table()
+                .router
                 .with_state(self.clone())
                 .merge(overrides_status::routes(tenants.settings_view()))
                 .merge(tenants.clone().routes()),
             None => overrides_status::routes_of_one(self.overrides.clone()),
         };
-        Router::new()
-            .route("/ready", get(ready))
-            .route("/metrics", get(metrics))
-            .route("/status", get(index))
-            .route("/status/services", get(services))
-            .route("/status/version", get(version_line))
-            .with_state(self)
-            .merge(tenant_routes)
+        route_table().router.with_state(self).merge(tenant_routes)
     }
+}
+
+/// Declares the routes.
+pub(crate) fn declared_routes() -> Vec<Route> {
+    [route_table().routes, config_table().routes].concat()
+}
+
+fn route_table() -> RouteTable<Pages> {
+    RouteTable::default()
+        .get("/ready", Access::Public, ready)
+        .get("/metrics", Access::Monitoring, metrics)
+        .get("/status", Access::Admin, index)
+        .get("/status/services", Access::Admin, services)
+        .get("/status/version", Access::Admin, version_line)
+}
+
+fn config_table() -> RouteTable<Pages> {
+    RouteTable::default().get("/status/config", Access::Admin, config)
 }
 
 async fn ready(State(pages): State<Pages>) -> impl IntoResponse {

@@ -17,7 +17,7 @@ use server::authentication::{RequiredAccess, Role};
 use server::request_job::{rejection, respond_in_job};
 use telemetry::{LogThrottle, MetricsRegistry};
 
-use crate::access_rules::required_access;
+use crate::access_rules::AccessRules;
 use crate::listener::ListenerKind;
 
 /// Minimum interval between log lines about stopped jobs.
@@ -41,8 +41,8 @@ pub struct TenantJobs {
     pub scheduler: Scheduler,
     /// Finds the tenant of a request.
     pub tenancy: Tenancy,
-    /// The prefix of the HTTP API.
-    pub prefix: String,
+    /// The access of each route.
+    pub rules: Arc<AccessRules>,
     /// The limits of requests to the query API.
     pub queries: JobClass,
 }
@@ -84,7 +84,7 @@ impl TenantJobs {
     fn job_for(&self, kind: ListenerKind, request: &Request) -> Option<(String, JobClass)> {
         let (uri, headers) = (request.uri(), request.headers());
         // A scrape starts its own job, on the tenant's home.
-        if uri.path().strip_prefix(&self.prefix) == Some("/metrics/generated") {
+        if uri.path().strip_prefix(&self.rules.prefix) == Some("/metrics/generated") {
             return None;
         }
         // Without authentication, tenants can open some status pages. They must not fill the admin listener's queue.
@@ -98,7 +98,7 @@ impl TenantJobs {
             ListenerKind::Admin if request.method().is_safe() => ListenerKind::Api,
             other => other,
         };
-        let required = required_access(kind, &self.prefix, request.method(), uri.path());
+        let required = self.rules.required(kind, request.method(), uri.path());
         let class = match required.for_credential(request.extensions().get()) {
             RequiredAccess::AllTenants([Role::Admin, ..]) if kind == ListenerKind::Api => {
                 return Some((operators.to_owned(), STATUS_PAGE));

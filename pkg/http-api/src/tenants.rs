@@ -35,12 +35,13 @@ use overrides::Overrides;
 use remote_write::RemoteWrite;
 use scheduler::Scheduler;
 use serde::Deserialize;
+use server::Access;
 
 use self::cardinality::CardinalityQuery;
 use self::merge_nodes::{MergedTenant, NodeTenantStatus};
 use self::pagination::{Sort, parse_position, select_page};
 use self::tenant_status::SortKeysRequest;
-use crate::access_rules::{Access, IsOperator};
+use crate::access_rules::IsOperator;
 use crate::api_routes::ApiRoutes;
 use crate::attention::{self, AttentionQuery};
 use crate::openapi::errors::UNKNOWN_TENANT;

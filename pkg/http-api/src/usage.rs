@@ -10,9 +10,10 @@ use model::TenantId;
 use overrides::{Month, UsageStore};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use server::Access;
 use telemetry::error_chain;
 
-use crate::access_rules::{Access, IsOperator};
+use crate::access_rules::IsOperator;
 use crate::api_routes::ApiRoutes;
 use crate::openapi::errors::API_OFF;
 use crate::openapi::operation::Operation;

@@ -29,14 +29,14 @@ use overrides::Overrides;
 use query_api::span_queries::SpanQueries;
 use ring::Ring;
 use serde::Deserialize;
-use server::{Tenancy, gzip};
+use server::{Access, Route, RouteTable, Tenancy, gzip};
 use telemetry::Expected as _;
 use ui::map::MapOptions;
 use ui::{Frame, SpanAccess, assets};
 
 pub use self::denied::explain_denials;
 use self::viewer::Viewer;
-use crate::access_rules::{Access, IsOperator};
+use crate::access_rules::IsOperator;
 use crate::api_routes::ApiRoutes;
 use crate::listener::OpenListener;
 use crate::missing_service::{MissingQuery, MissingServices};
@@ -113,36 +113,55 @@ impl Ui {
     /// Returns the routes. Only the forms for settings and accounts change anything.
     pub fn routes(self) -> Router {
         let of_all_tenants = match self.tenants {
-            Some(_) => Router::new()
-                .route("/attention", get(start_page::attention))
-                .route("/tenants", get(tenants))
-                .route(ui::usage::PATH, get(usage))
-                .route("/tenant", get(tenant))
-                .route(
-                    ui::account::PATH,
-                    get(account_form::show).post(account_form::submit),
-                )
-                .route(
-                    ui::change_settings::PATH,
-                    get(settings_form::show).post(settings_form::submit),
-                )
-                .route("/cluster", get(cluster)),
+            Some(_) => operator_pages().router,
             None => Router::new(),
         };
-        Router::new()
-            .route("/", get(start_page::start))
-            .route("/services", get(services))
-            .route("/service", get(service))
-            .route("/missing", get(missing))
-            .route("/send", get(send))
-            .route("/query", get(span_pages::query))
-            .route("/trace", get(span_pages::trace))
-            .route("/why", get(span_pages::why::page))
-            .route("/choose-tenant", get(choose_tenant))
+        tenant_pages()
+            .router
             .merge(api_routes().router)
             .merge(of_all_tenants)
             .with_state(self)
     }
+}
+
+/// Declares the pages. A `POST` is a form, which a signed-in browser may send.
+pub(crate) fn declared_routes() -> Vec<Route> {
+    [tenant_pages().routes, operator_pages().routes].concat()
+}
+
+fn tenant_pages() -> RouteTable<Ui> {
+    RouteTable::default()
+        .get("/", Access::Viewer, start_page::start)
+        .get("/services", Access::Viewer, services)
+        .get("/service", Access::Viewer, service)
+        .get("/missing", Access::Viewer, missing)
+        .get("/send", Access::Viewer, send)
+        .get("/query", Access::SpanViewer, span_pages::query)
+        .get("/trace", Access::SpanViewer, span_pages::trace)
+        .get("/why", Access::SpanViewer, span_pages::why::page)
+        .get("/choose-tenant", Access::Viewer, choose_tenant)
+}
+
+/// Declares the pages that need [`Ui::tenants`].
+fn operator_pages() -> RouteTable<Ui> {
+    RouteTable::default()
+        .get("/attention", Access::Staff, start_page::attention)
+        .get("/tenants", Access::Staff, tenants)
+        .get(ui::usage::PATH, Access::Staff, usage)
+        .get("/tenant", Access::ViewerOrStaff, tenant)
+        .get(ui::account::PATH, Access::Staff, account_form::show)
+        .post(ui::account::PATH, Access::Admin, account_form::submit)
+        .get(
+            ui::change_settings::PATH,
+            Access::Staff,
+            settings_form::show,
+        )
+        .post(
+            ui::change_settings::PATH,
+            Access::Admin,
+            settings_form::submit,
+        )
+        .get("/cluster", Access::Staff, cluster)
 }
 
 /// Returns replacement pages for a port that clients of several tenants use without credentials.
@@ -178,7 +197,12 @@ pub fn admin_listener_notice(admin: String) -> Router {
 
 /// Returns the route of the style sheet and the scripts.
 pub fn asset_routes() -> Router {
-    Router::new().route("/ui/{file}", get(asset))
+    asset_table().router
+}
+
+/// Declares the route of the assets, which the sign-in form needs, too.
+pub(crate) fn asset_table() -> RouteTable<()> {
+    RouteTable::default().get("/ui/{file}", Access::Public, asset)
 }
 
 /// Adds security headers to a page.

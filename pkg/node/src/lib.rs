@@ -7,6 +7,7 @@
 pub mod clock_monitor;
 pub mod cluster;
 pub mod generator_config;
+pub mod internal_routes;
 pub mod memory_limit;
 pub mod operator_commands;
 pub mod push_services;

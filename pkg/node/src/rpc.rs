@@ -75,7 +75,7 @@ impl NodeMethod {
 }
 
 /// Returns gRPC methods as routes for the internal listener. They authenticate nodes themselves, so
-/// other access control has to let their paths through.
+/// they are declared with [`server::Access::Node`].
 pub fn routes_for_nodes<F>(
     paths: impl IntoIterator<Item = &'static str>,
     max_message_bytes: usize,

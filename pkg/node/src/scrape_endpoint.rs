@@ -9,7 +9,6 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Json, Response};
-use axum::routing::get;
 use exposition::{Negotiated, ResponseOptions, empty_response, write_response};
 use generator::Generator;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, VARY};
@@ -21,7 +20,7 @@ use scheduler::JobClass;
 use serde::Deserialize;
 use serde_json::json;
 use server::request_job::{respond_in_job, streamed};
-use server::{PeerAddress, Tenancy};
+use server::{Access, PeerAddress, Route, RouteTable, Tenancy};
 use telemetry::Expected as _;
 use tenant_config::remote_write::relabel::is_label_name;
 
@@ -87,16 +86,24 @@ pub fn routes(
     prefix: &str,
 ) -> axum::Router {
     let path = format!("{prefix}/metrics/generated");
-    axum::Router::new()
-        .route(&path, get(metrics))
-        .route(&format!("{path}/targets"), get(targets))
-        .with_state(Scrape {
-            tenancy,
-            address,
-            path: path.into(),
-            scrapers: Arc::new(Scrapers::new(generator.dependencies().clock.unix_millis())),
-            generator,
-        })
+    route_table(&path).router.with_state(Scrape {
+        tenancy,
+        address,
+        path: path.into(),
+        scrapers: Arc::new(Scrapers::new(generator.dependencies().clock.unix_millis())),
+        generator,
+    })
+}
+
+/// Declares the routes below `prefix`. In a cluster, the scrape proxy serves the same routes.
+pub fn declared_routes(prefix: &str) -> Vec<Route> {
+    route_table(&format!("{prefix}/metrics/generated")).routes
+}
+
+fn route_table(path: &str) -> RouteTable<Scrape> {
+    RouteTable::default()
+        .get(path, Access::TenantReader, metrics)
+        .get(&format!("{path}/targets"), Access::Monitoring, targets)
 }
 
 async fn metrics(

@@ -13,6 +13,7 @@ use http::request::Parts;
 use prost::Message;
 use proto::tempopb;
 use server::grpc::call_routes;
+use server::{Access, Route};
 use tonic::Status;
 
 use self::messages::{METRICS, found_trace, instant_series, summary, time_series};
@@ -33,21 +34,29 @@ const STREAMED_INSTANT: &str = "/tempopb.StreamingQuerier/MetricsQueryInstant";
 const RANGE: &str = "/tempopb.Metrics/QueryRange";
 const SUMMARY: &str = "/tempopb.Metrics/SpanMetricsSummary";
 
+const METHODS: [&str; 9] = [
+    SEARCH,
+    TAGS,
+    SCOPED_TAGS,
+    TAG_VALUES,
+    TYPED_TAG_VALUES,
+    STREAMED_RANGE,
+    STREAMED_INSTANT,
+    RANGE,
+    SUMMARY,
+];
+
 impl TraceqlApi {
+    /// Declares the services for the port of the HTTP API.
+    pub fn declared_grpc_routes() -> Vec<Route> {
+        METHODS
+            .map(|path| Route::any(path, Access::MultiTenantSpanReader))
+            .into()
+    }
+
     /// Returns the services for the port of the HTTP API.
     pub fn grpc_routes(self) -> Router {
-        let paths = [
-            SEARCH,
-            TAGS,
-            SCOPED_TAGS,
-            TAG_VALUES,
-            TYPED_TAG_VALUES,
-            STREAMED_RANGE,
-            STREAMED_INSTANT,
-            RANGE,
-            SUMMARY,
-        ];
-        call_routes(paths, MAX_REQUEST_BYTES, move |parts, body| {
+        call_routes(METHODS, MAX_REQUEST_BYTES, move |parts, body| {
             let api = self.clone();
             async move {
                 let messages = match parts.uri.path() {

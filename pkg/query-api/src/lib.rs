@@ -26,18 +26,16 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{any, get};
 use axum::{Json, Router};
 use model::TenantId;
 use serde::Serialize;
 use serde_json::json;
-use server::Tenancy;
 use server::request_job::streamed;
 use server::tenancy::TenantError;
+use server::{Access, Route, RouteTable, Tenancy};
 use telemetry::Expected as _;
 
 pub use self::error::QueryError;
-pub use self::grpc::generator_service::GENERATOR_QUERIES;
 pub use self::other_generators::{
     FormerGenerator, GeneratorResponse, OtherGenerators, StoppedGenerator,
 };
@@ -81,27 +79,34 @@ type HttpResult = Result<Response, QueryError>;
 impl TraceqlApi {
     /// Returns the routes below a prefix.
     pub fn routes(self, prefix: &str) -> Router {
+        Self::route_table(prefix).router.with_state(self)
+    }
+
+    /// Declares the routes, without their prefix.
+    pub fn declared_routes() -> Vec<Route> {
+        Self::route_table("").routes
+    }
+
+    fn route_table(prefix: &str) -> RouteTable<Self> {
         use {metrics_routes as metrics, search_routes as search, trace_routes as trace};
+        let access = Access::MultiTenantSpanReader;
         // As in Tempo, the method does not matter, but the body of a form is ignored.
-        let routes = [
-            ("/api/metrics/query_range", any(metrics::query_range)),
-            ("/api/metrics/query", any(metrics::query_instant)),
-            ("/api/metrics/summary", any(metrics::summary)),
-            ("/api/search", any(search::search)),
-            ("/api/search/tags", any(search::tag_names)),
-            ("/api/v2/search/tags", any(search::scoped_tag_names)),
-            ("/api/search/tag/{*rest}", any(search::tag_values)),
-            ("/api/v2/search/tag/{*rest}", any(search::typed_tag_values)),
-            ("/api/traces/{id}", any(trace::trace)),
-            ("/api/v2/traces/{id}", any(trace::trace_with_status)),
-            ("/api/echo", get(async || "echo\n")),
-            ("/api/status/buildinfo", get(build_information)),
-        ];
-        let mut router = Router::new();
-        for (path, handler) in routes {
-            router = router.route(&format!("{prefix}{path}"), handler);
-        }
-        router.with_state(self)
+        let any = |path| Route::any(&format!("{prefix}{path}"), access);
+        // Grafana's connection test has the same access, so that it fails with a wrong credential.
+        let get = |path| Route::get(&format!("{prefix}{path}"), access);
+        RouteTable::default()
+            .route(any("/api/metrics/query_range"), metrics::query_range)
+            .route(any("/api/metrics/query"), metrics::query_instant)
+            .route(any("/api/metrics/summary"), metrics::summary)
+            .route(any("/api/search"), search::search)
+            .route(any("/api/search/tags"), search::tag_names)
+            .route(any("/api/v2/search/tags"), search::scoped_tag_names)
+            .route(any("/api/search/tag/{*rest}"), search::tag_values)
+            .route(any("/api/v2/search/tag/{*rest}"), search::typed_tag_values)
+            .route(any("/api/traces/{id}"), trace::trace)
+            .route(any("/api/v2/traces/{id}"), trace::trace_with_status)
+            .route(get("/api/echo"), async || "echo\n")
+            .route(get("/api/status/buildinfo"), build_information)
     }
 
     /// Returns a request with its tenants, and without parameters.

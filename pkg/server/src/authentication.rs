@@ -42,7 +42,7 @@ pub use self::metrics::AuthenticationMetrics;
 pub use self::password::{HashError, hash_password, hash_token, new_token};
 pub use self::peer_identity::PeerIdentity;
 pub use self::permissions::{AllowedTenants, Permissions, Role};
-pub use self::sign_in::{BrowserPages, is_own_browser_form};
+pub use self::sign_in::{BrowserPages, is_own_browser_form, sign_in_routes};
 
 pub(crate) use self::access_control::AccessControl;
 pub(crate) use self::password::{Digest, digest};

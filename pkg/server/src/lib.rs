@@ -35,6 +35,7 @@ mod decompression;
 mod direct_route;
 mod peer_address;
 mod requests_in_flight;
+mod route_table;
 mod unread_body;
 mod unstarted_requests;
 
@@ -50,6 +51,7 @@ pub use memory_budget::{MemoryBudget, MemoryReservation, Overloaded, RequestMemo
 pub use nodes::{NodeAuthentication, NodeAuthenticationConfig};
 pub use peer_address::PeerAddress;
 pub use request_metrics::RequestMetrics;
+pub use route_table::{Access, Route, RouteTable};
 pub use tenancy::{Tenancy, TenantError};
 pub use tls::{Tls, TlsConfig, TlsError};
 pub use udp_listener::{Datagram, UdpListener};

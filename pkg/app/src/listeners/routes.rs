@@ -8,7 +8,7 @@ use deletion::TenantDeletionService;
 use distributor::{Distributor, UsageTracker};
 use generator::Generator;
 use http::Method;
-use http_api::access_rules::{BROWSER_PAGES, required_access};
+use http_api::access_rules::{AccessRules, BROWSER_PAGES};
 use http_api::cross_site_protection::reject_cross_site;
 use http_api::log_level::LogLevels;
 use http_api::missing_service::MissingServices;
@@ -43,6 +43,7 @@ use crate::listeners::ports::{ListenerKind, OpenListener, Port, UdpPort};
 pub(crate) struct Routes<'a> {
     pub(crate) config: &'a AppConfig,
     pub(crate) tenancy: Tenancy,
+    pub(crate) rules: Arc<AccessRules>,
     /// `None` if everyone has access.
     pub(crate) authentication: Option<Authentication>,
     pub(crate) memory_limit: MemoryLimit,
@@ -84,11 +85,13 @@ impl Routes<'_> {
             let jobs = TenantJobs {
                 scheduler: self.scheduler.clone(),
                 tenancy: self.tenancy,
-                prefix: self.config.http_api_prefix.clone(),
+                rules: Arc::clone(&self.rules),
                 queries: self.config.query_frontend.job_class(),
             };
+            let routes = self.routes_for(*kind, address);
+            let routes = Arc::clone(&self.rules).reject_undeclared(*kind, routes);
             // The last wrapper runs first: rejected requests are measured, but start no job.
-            let routes = jobs.wrap(*kind, self.routes_for(*kind, address));
+            let routes = jobs.wrap(*kind, routes);
             let routes = self.with_access_control(*kind, routes);
             let routes = self.requests.measure(routes, route_prefix(*kind));
             router = Some(match router {
@@ -109,8 +112,10 @@ impl Routes<'_> {
             _ => Vec::from_iter(self.otlp_route(kind)),
         };
         for route in &mut routes {
-            let prefix = &self.config.http_api_prefix;
-            let required = required_access(kind, prefix, &Method::POST, route.path());
+            if !self.rules.declares(kind, route.path()) {
+                telemetry::broken_invariant();
+            }
+            let required = self.rules.required(kind, &Method::POST, route.path());
             route.measure(&self.requests, route_prefix(kind));
             if let Some(authentication) = self.authentication.clone() {
                 route.protect(authentication, self.tenancy, required.clone());
@@ -145,8 +150,8 @@ impl Routes<'_> {
 
     /// Wraps a listener's routes with authentication and the checks for deleted and suspended tenants.
     fn with_access_control(&self, kind: ListenerKind, routes: Router) -> Router {
-        let prefix = self.config.http_api_prefix.clone();
-        let needs = move |method: &Method, path: &str| required_access(kind, &prefix, method, path);
+        let rules = Arc::clone(&self.rules);
+        let needs = move |method: &Method, path: &str| rules.required(kind, method, path);
         // The guard runs after authentication, because a credential can supply the tenant.
         let routes = self.deletion.tenant_guard().guard(routes, needs.clone());
         let routes = match (&self.authentication, kind) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use http_api::access_rules::AccessRules;
 use http_api::log_level::LogLevels;
 use http_api::services_api::Services;
 use http_api::status_pages::{Pages, ShownConfig};
@@ -102,7 +103,12 @@ pub(super) fn routes<'a>(
     let generator = components.mode.generator();
     let member = components.mode.cluster_generator();
     let proxy = |cluster| ScrapeProxy::new(cluster, generator, common.overrides.clone(), tenancy);
+    let otlp_http = listeners
+        .iter()
+        .find(|it| it.kind == ListenerKind::OtlpHttp);
+    let traces_path = otlp_http.map_or("", |it| &it.path);
     Routes {
+        rules: Arc::new(AccessRules::new(&config.http_api_prefix, traces_path)),
         services: Services {
             generator: generator.cloned(),
             cluster: common.cluster.clone(),

@@ -11,8 +11,8 @@ use axum::routing::post;
 use bytes::Bytes;
 use http::Response;
 use http::request::Parts;
-use server::RequestMemory;
 use server::grpc::{Health, MessageBody, accept_call, limit_messages};
+use server::{Access, RequestMemory, Route};
 use tonic::Status;
 use tonic::body::Body as GrpcBody;
 
@@ -26,6 +26,14 @@ const SERVICE: &str = "jaeger.api_v2.CollectorService";
 const POST_SPANS: &str = "/jaeger.api_v2.CollectorService/PostSpans";
 
 impl Distributor {
+    /// Declares the routes of Jaeger's gRPC port.
+    pub fn declared_jaeger_grpc_routes() -> Vec<Route> {
+        vec![
+            Route::any(POST_SPANS, Access::TenantWriter),
+            Health::declared_route(),
+        ]
+    }
+
     /// Returns the routes of Jaeger's gRPC port: `CollectorService` and the gRPC health service.
     pub fn jaeger_grpc_router(&self, config: &JaegerGrpcConfig, health: &Health) -> Router {
         let (distributor, limit) = (self.clone(), config.max_message_bytes());

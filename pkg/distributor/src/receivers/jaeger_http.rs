@@ -2,6 +2,7 @@
 
 use axum::Router;
 use http::request::Parts;
+use server::{Access, Route};
 
 use super::converting_http::{Conversion, ConvertingHttpReceiver};
 use super::{BodyLimits, content_type, media_type};
@@ -11,13 +12,20 @@ use crate::conversion::jaeger;
 use crate::error::ReceiveError;
 use crate::metrics::Receiver;
 
+const PATH: &str = "/api/traces";
+
 impl Distributor {
+    /// Declares the routes of Jaeger's HTTP port.
+    pub fn declared_jaeger_http_routes() -> Vec<Route> {
+        vec![Route::any(PATH, Access::TenantWriter)]
+    }
+
     /// Returns the routes of Jaeger's HTTP port: `POST /api/traces`.
     pub fn jaeger_http_router(&self, config: &ThriftHttpConfig) -> Router {
         let receiver = ConvertingHttpReceiver {
             distributor: self.clone(),
             receiver: Receiver::JaegerThriftHttp,
-            paths: &["/api/traces"],
+            paths: &[PATH],
             body: BodyLimits {
                 max_bytes: config.max_body_bytes(),
                 read_timeout: config.body_read_timeout(),

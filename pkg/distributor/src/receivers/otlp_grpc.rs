@@ -13,8 +13,8 @@ use axum::routing::any;
 use http::Response;
 use http::request::Parts;
 use prost::Message;
-use server::DirectRoute;
 use server::grpc::{Health, MessageBody, accept_call, call_routes, limit_messages};
+use server::{Access, DirectRoute, Route};
 use tonic::Status;
 use tonic::body::Body as GrpcBody;
 use tonic::service::Routes;
@@ -30,6 +30,8 @@ const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Expor
 const EXPORT_METRICS: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 const EXPORT_LOGS: &str = "/opentelemetry.proto.collector.logs.v1.LogsService/Export";
 const HEALTH: &str = "grpc.health.v1.Health";
+const REFLECTION_V1: &str = "grpc.reflection.v1.ServerReflection";
+const REFLECTION_V1_ALPHA: &str = "grpc.reflection.v1alpha.ServerReflection";
 
 impl Distributor {
     /// Returns `Export` as a direct route.
@@ -43,12 +45,25 @@ impl Distributor {
         })
     }
 
+    /// Declares the routes of the OTLP/gRPC port.
+    pub fn declared_grpc_routes() -> Vec<Route> {
+        let methods = [EXPORT, EXPORT_METRICS, EXPORT_LOGS].map(str::to_owned);
+        let services =
+            [SERVICE, REFLECTION_V1, REFLECTION_V1_ALPHA].map(|name| format!("/{name}/{{*rest}}"));
+        methods
+            .iter()
+            .chain(&services)
+            .map(|path| Route::any(path, Access::TenantWriter))
+            .chain([Health::declared_route()])
+            .collect()
+    }
+
     /// Returns the routes of the OTLP/gRPC port: `TraceService`, and gRPC's health and reflection
     /// services.
     pub fn grpc_router(&self, config: &GrpcReceiverConfig, health: &Health) -> Router {
         let mut routes = Routes::builder();
-        let v1 = reflection("grpc.reflection.v1.ServerReflection").build_v1();
-        let v1alpha = reflection("grpc.reflection.v1alpha.ServerReflection").build_v1alpha();
+        let v1 = reflection(REFLECTION_V1).build_v1();
+        let v1alpha = reflection(REFLECTION_V1_ALPHA).build_v1alpha();
         match (v1, v1alpha) {
             (Ok(v1), Ok(v1alpha)) => {
                 routes.add_service(v1).add_service(v1alpha);

@@ -16,9 +16,9 @@ use model::{Push, PushOutcome, TenantId};
 use prost::Message;
 use proto::otlp::collector::ExportTraceServiceResponse;
 use serde_json::json;
-use server::DirectRoute;
 use server::client_message::append_message;
 use server::error_response::MediaType;
+use server::{Access, DirectRoute, Route};
 
 use super::{BodyLimits, content_type, convert_request, media_type, response, skip_metrics};
 use crate::Distributor;
@@ -53,6 +53,11 @@ impl Distributor {
             },
             path: config.traces_url_path.clone(),
         })
+    }
+
+    /// Declares the routes of the OTLP/HTTP port.
+    pub fn declared_http_routes(traces_path: &str) -> Vec<Route> {
+        vec![Route::any(traces_path, Access::TenantWriter)]
     }
 
     /// Returns the routes of the OTLP/HTTP port: POST to the path for traces.

@@ -2,6 +2,7 @@
 
 use axum::Router;
 use http::request::Parts;
+use server::{Access, Route};
 
 use super::converting_http::{Conversion, ConvertingHttpReceiver};
 use super::{BodyLimits, content_type, media_type};
@@ -15,6 +16,13 @@ const V1_SPANS: &str = "/api/v1/spans";
 const V2_SPANS: &str = "/api/v2/spans";
 
 impl Distributor {
+    /// Declares the routes of the Zipkin port.
+    pub fn declared_zipkin_routes() -> Vec<Route> {
+        [V1_SPANS, V2_SPANS]
+            .map(|path| Route::any(path, Access::TenantWriter))
+            .into()
+    }
+
     /// Returns the routes of the Zipkin port: POST to the paths for spans of both versions.
     pub fn zipkin_router(&self, config: &ZipkinConfig) -> Router {
         let options = Options {

@@ -6,8 +6,10 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use server::authentication::RequiredAccess;
+use server::{Access, Route};
+use telemetry::Expected as _;
 
-use crate::access_rules::Access;
+use crate::access_rules::permissions;
 
 /// Statuses of errors, each with its meaning.
 pub(crate) type Errors = &'static [(u16, &'static str)];
@@ -39,7 +41,7 @@ pub(crate) struct Operation {
     pub(crate) method: &'static str,
     /// The path after `/api/v1/`.
     pub(crate) path: &'static str,
-    pub(crate) access: Access,
+    access: Access,
     /// The name of the function in generated clients.
     id: &'static str,
     summary: &'static str,
@@ -109,19 +111,15 @@ impl Operation {
         format!("/api/v1/{}", self.path)
     }
 
-    /// Matches a path after `/api/v1/`. Returns its tenant, which is empty if the operation has none.
-    pub(crate) fn tenant_in<'p>(&self, path: &'p str) -> Option<&'p str> {
-        let Some((before, after)) = self.path.split_once("{tenant}") else {
-            return (self.path == path).then_some("");
-        };
-        let rest = path.strip_prefix(before)?;
-        let (tenant, page) = rest.split_once('/').unwrap_or((rest, ""));
-        (page == after.trim_start_matches('/')).then_some(tenant)
+    /// Returns the declaration for the router and for access control.
+    pub(crate) fn route(&self) -> Option<Route> {
+        let method = self.method.parse().ok().expected()?;
+        Some(Route::new(method, &self.full_path(), self.access))
     }
 
     /// Returns the operation object, and adds the types of its response to `schemas`.
     pub(crate) fn describe(&self, schemas: &mut SchemaGenerator) -> Value {
-        let access = self.access.required("");
+        let access = permissions(self.access, "");
         let content = |schema: Schema| json!({"application/json": {"schema": schema}});
         let success = match self.path.rsplit_once('.') {
             Some((_, "csv")) => json!({"text/csv": {"schema": (self.response)(schemas)}}),

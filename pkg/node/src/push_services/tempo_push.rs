@@ -22,7 +22,7 @@ use crate::cluster::TenantDirectory;
 const NO_METRICS: &str = "no-generate-metrics";
 /// The gRPC service of [`tempo_push_routes`].
 pub const PUSH_SERVICE: &str = "tempopb.MetricsGenerator";
-const PUSH_SPANS: &str = "/tempopb.MetricsGenerator/PushSpans";
+pub(super) const PUSH_SPANS: &str = "/tempopb.MetricsGenerator/PushSpans";
 
 /// Returns the gRPC service as routes for the internal listener. Pushes reserve memory from `budget`.
 pub fn tempo_push_routes(

@@ -7,6 +7,7 @@ use http::request::Parts;
 use model::TenantId;
 use proto::tempopb;
 use server::grpc::{call_routes, unary};
+use server::{Access, Route};
 use tonic::Status;
 
 use super::super::TraceqlApi;
@@ -22,9 +23,16 @@ const QUERY_RANGE: &str = "/tempopb.MetricsGenerator/QueryRange";
 const GET_METRICS: &str = "/tempopb.MetricsGenerator/GetMetrics";
 
 /// The paths of the service that return spans.
-pub const GENERATOR_QUERIES: [&str; 2] = [QUERY_RANGE, GET_METRICS];
+const GENERATOR_QUERIES: [&str; 2] = [QUERY_RANGE, GET_METRICS];
 
 impl TraceqlApi {
+    /// Declares the methods for the internal listener.
+    pub fn declared_generator_routes() -> Vec<Route> {
+        GENERATOR_QUERIES
+            .map(|path| Route::any(path, Access::SpanReader))
+            .into()
+    }
+
     /// Returns the methods for the internal listener of a generator.
     pub fn generator_routes(self) -> Router {
         call_routes(GENERATOR_QUERIES, MAX_REQUEST_BYTES, move |parts, body| {

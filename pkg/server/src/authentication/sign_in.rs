@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use form_urlencoded::{byte_serialize, parse};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
@@ -14,6 +13,7 @@ use super::error::AccessError;
 use super::{Authentication, Presented, browser_session};
 use crate::body_reader::read_body;
 use crate::peer_address::PeerAddress;
+use crate::route_table::{Access, Route, RouteTable};
 
 const LOGIN: &str = "/login";
 const LOGOUT: &str = "/logout";
@@ -118,10 +118,19 @@ pub(super) fn redirect(page: &Uri) -> Response {
 
 /// Returns the routes of the sign-in form.
 pub(super) fn routes(authentication: Authentication, pages: BrowserPages) -> Router {
-    Router::new()
-        .route(LOGIN, get(show).post(sign_in))
-        .route(LOGOUT, post(sign_out))
-        .with_state((authentication, pages))
+    route_table().router.with_state((authentication, pages))
+}
+
+/// Declares the routes that [`Authentication::protect_pages`] adds.
+pub fn sign_in_routes() -> Vec<Route> {
+    route_table().routes
+}
+
+fn route_table() -> RouteTable<(Authentication, BrowserPages)> {
+    RouteTable::default()
+        .get(LOGIN, Access::Public, show)
+        .post(LOGIN, Access::Public, sign_in)
+        .post(LOGOUT, Access::Public, sign_out)
 }
 
 type SignInState = State<(Authentication, BrowserPages)>;

@@ -14,6 +14,7 @@ use tonic_health::pb::health_server::{Health as HealthService, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::limit_messages;
+use crate::route_table::{Access, Route};
 
 /// The longest request message, in bytes. It has the name of a service.
 const MAX_MESSAGE_BYTES: usize = 1 << 10;
@@ -46,6 +47,11 @@ impl Health {
     pub fn set_serving(&self, is_serving: bool) {
         self.is_serving
             .send_if_modified(|known| std::mem::replace(known, is_serving) != is_serving);
+    }
+
+    /// Declares the route of the health service.
+    pub fn declared_route() -> Route {
+        Route::any(PATH, Access::Public)
     }
 
     /// Returns the health service for a port with these gRPC services.

@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
+use axum::routing::get;
 use lifecycle::{Shutdown, TaskGroup};
 use model::Clock;
 use settings::Secret;
