@@ -1,6 +1,7 @@
 //! Access rules: collects the [`Route`]s that modules declare, and finds the permissions that a request requires.
 //!
-//! A route without a declaration responds 501. Requests without a route have rules of their own, in `unrouted`.
+//! [`AccessRules::reject_undeclared`] switches off other routes. Requests without a route have rules of their own, in
+//! `unrouted`.
 
 mod unrouted;
 
@@ -145,7 +146,8 @@ impl AccessRules {
     }
 
     /// Switches off the routes of a listener that have no declaration, so the first test of such a route fails.
-    /// Listeners that accept spans have this check only in debug builds, because each layer costs allocations.
+    /// It compares only paths. Receivers and the internal listener have it only in debug builds, because each layer
+    /// costs allocations.
     pub fn reject_undeclared(self: Arc<Self>, kind: ListenerKind, routes: Router) -> Router {
         if kind.accepts_spans() && !cfg!(debug_assertions) {
             return routes;
@@ -174,9 +176,8 @@ impl AccessRules {
         };
         let below_prefix = path.strip_prefix(&self.prefix).unwrap_or(path);
         declared(self.routes(ListenerKind::Api), path)
-            // If the prefix moves a route into a reserved area, such as `/status`, it gets the access of that area.
-            .or_else(|| unrouted::in_reserved_area(method, path, below_prefix))
             .or_else(|| declared(&self.prefixed, below_prefix))
+            .or_else(|| unrouted::in_reserved_area(method, path, below_prefix))
             .unwrap_or_else(|| (unrouted::on_api(method), ""))
     }
 }

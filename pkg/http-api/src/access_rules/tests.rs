@@ -219,6 +219,19 @@ fn each_path_requires_the_access_for_its_data() {
 }
 
 #[test]
+fn prefix_does_not_change_the_access_of_a_route() {
+    for prefix in ["", "/api", "/api/search", "/status", "/tempo"] {
+        let rules = AccessRules::new(prefix, "/v1/traces");
+        for route in &rules.prefixed {
+            let path = format!("{prefix}{}", route.path);
+            let method = route.method.clone().unwrap_or(Method::POST);
+            let got = rules.required(ListenerKind::Api, &method, &path);
+            assert_eq!(got, permissions(route.access, "{tenant}"), "{path}");
+        }
+    }
+}
+
+#[test]
 fn each_declaration_is_in_force_and_in_the_table() {
     let rules = rules();
     let lists = rules
