@@ -26,10 +26,6 @@ CURRENT_VERSION = $(shell sed -n '/^\[workspace.package\]/{n;s/version = "\(.*\)
 export SPANMILL_TOOLS := $(TOOLS)
 # Debian has nft in /usr/sbin, which only root has on the PATH.
 export PATH := $(TOOLS)/bin:$(PATH):/usr/sbin
-# Without incremental builds, as in CI, one codegen unit builds an optimized crate with a quarter less CPU time.
-ifeq ($(CARGO_INCREMENTAL),0)
-export CARGO_PROFILE_DEV_CODEGEN_UNITS ?= 1
-endif
 
 .PHONY: help programs run demo cluster dist tools test-programs test-tools full-test-tools test test-quick test-repeat test-full ci \
   fmt fmt-check clippy lint links doc layout deny audit reference dashboards manifests screenshots proto \
@@ -104,9 +100,9 @@ $(TOOLS)/zigbuild/.installed: Makefile
 	touch $@
 
 # One call for programs and tests, for all targets that need one of them: separate calls would enable different
-# features of shared dependencies, and build everything again.
+# features of shared dependencies, and build everything again. --benches adds the tests of targets with `test = false`.
 test-programs:
-	cargo build --workspace --bins --tests $(LOCKED)
+	cargo build --workspace --bins --tests --benches $(LOCKED)
 
 # What cannot be had is no error here. The tests that need it are skipped.
 test-tools:
@@ -129,15 +125,17 @@ tools: test-tools $(VENV)/.lint-installed $(LINT)/node_modules/.installed ## Get
 # Test slots. Busy tests take two (.config/nextest.toml).
 TEST_THREADS ?= $(shell echo $$((2 * $(CPUS) + 4)))
 TEST_PROFILE := default
+# Includes what plain `cargo test` leaves out: targets with `test = false`, and ignored tests except for measurements.
+ALL_TESTS    := --workspace --lib --bins --tests --run-ignored all --filterset 'not test(/_with_the_tenants_of_a_file$$/)'
 RUN_TESTS     = SPANMILL_BIN_DIR=$(TARGET_DIR)/debug NEXTEST_TEST_THREADS=$(TEST_THREADS) \
-  integration/run-tests.sh --workspace $(LOCKED)
+  integration/run-tests.sh $(ALL_TESTS) $(LOCKED)
 
 test: test-tools test-programs ## Get what the tests need, and run them; with TESTS=WORD those with this word in their name.
 	$(TARGET_DIR)/debug/reference --check
 	$(if $(TESTS),,cargo test --doc --workspace $(LOCKED) --quiet)
 	$(RUN_TESTS) --profile $(TEST_PROFILE) --no-fail-fast $(TESTS)
 
-test-quick: test-programs ## Run the tests that need only Rust (.config/nextest.toml lists the others).
+test-quick: test-programs ## Run the tests that need no other programs (.config/nextest.toml lists the others).
 	@$(FETCH) cargo-nextest
 	@# Smaller loads (integration/src/quick.rs), 25 seeds for each simulation, and 64 cases for each
 	@# property test instead of 256.
@@ -148,7 +146,7 @@ ROUNDS ?= 20
 test-repeat: test-programs ## Find races: repeat the short integration tests side by side for ROUNDS (20), and list the failures.
 	@$(FETCH) cargo-nextest
 	@# With the niceness of `make test` (integration/run-tests.sh).
-	SPANMILL_QUICK_TESTS=1 SPANMILL_BIN_DIR=$(TARGET_DIR)/debug nice -n 5 cargo nextest run --workspace $(LOCKED) --profile repeat \
+	SPANMILL_QUICK_TESTS=1 SPANMILL_BIN_DIR=$(TARGET_DIR)/debug nice -n 5 cargo nextest run $(ALL_TESTS) $(LOCKED) --profile repeat \
 	  --test-threads $(TEST_THREADS) --stress-count $(ROUNDS) --color never $(if $(TESTS),--ignore-default-filter $(TESTS)) 2>&1 \
 	  | tee $(TARGET_DIR)/test-repeat.log
 	@# nextest exits with 0 if the last round has passed.
@@ -254,8 +252,8 @@ soak-tenants: test-programs $(if $(PROGRAMS),,dist-programs) ## Measure how much
 simulate: SIMULATION_SEEDS ?= 500..5000
 simulate: ## Simulate clusters with SIMULATION_SEEDS (500..5000).
 	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-node -p spanmill-ring \
-	  --test simulation -- --nocapture every_
-	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-generator --lib whatever_happens
+	  --test simulation -- --include-ignored --nocapture every_
+	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-generator --lib -- --include-ignored whatever_happens
 
 # Package and target.
 FUZZ_TARGETS := otlp/view otlp/json distributor/conversion kafka/record overrides/overrides registry/survey \

@@ -53,6 +53,7 @@ fn spans_have_the_documented_size_and_attributes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_number_of_label_sets_matches_the_number_of_series() {
     for (series, want) in [
         (SERIES, 2_740),

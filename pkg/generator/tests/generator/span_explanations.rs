@@ -293,6 +293,7 @@ fn singles(request: &ExportTraceServiceRequest) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn explanations_of_recorded_spans_match_the_generator() {
     let inputs =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../integration/testdata/conformance/inputs");

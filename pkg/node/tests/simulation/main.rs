@@ -125,7 +125,7 @@ fn assert_all_events_happened(seen: &BTreeMap<String, u64>) {
 
 #[test]
 fn same_seed_is_the_same_simulation() {
-    for seed in 0..20 {
+    for seed in fixtures::default_seeds(0..20) {
         let (once, again) = (run(seed, None), run(seed, None));
         let mut lines = once.log.iter().zip(&again.log);
         if let Some((one, other)) = lines.find(|(one, other)| one != other) {
@@ -136,6 +136,7 @@ fn same_seed_is_the_same_simulation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bug_that_denies_applied_pushes_is_found() {
     let found = first_seed_that_finds(Bug::DeniesAppliedPushes);
     assert_reports(&found, "counted");
@@ -193,13 +194,5 @@ fn first_seed_among(seeds: Range<u64>, bug: Bug) -> Outcome {
 }
 
 fn seeds() -> Range<u64> {
-    std::env::var("SPANMILL_SIMULATION_SEEDS").map_or(SEEDS, |text| range(&text))
-}
-
-/// Parses `FIRST..END`, or a number of seeds from 0 on.
-fn range(text: &str) -> Range<u64> {
-    match text.split_once("..") {
-        Some((first, end)) => first.parse().unwrap()..end.parse().unwrap(),
-        None => 0..text.parse().unwrap(),
-    }
+    fixtures::simulation_seeds(SEEDS).unwrap()
 }

@@ -215,6 +215,7 @@ fn limits_the_nesting_depth() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn limits_number_and_complexity_of_regular_expressions() {
     let filters = |count: usize, expression: &str| {
         let attribute = json!({"key": "name", "value": expression});

@@ -30,6 +30,7 @@ use tokio::runtime::{EnterGuard, Runtime};
 use self::virtual_time::{clock, new_runtime, step, wait};
 
 mod foreign_datagrams;
+mod frame_corpus;
 mod traffic;
 mod virtual_time;
 

@@ -94,6 +94,7 @@ fn nodes_know_the_number_of_distributors_three_seconds_after_a_change() {
 
 /// Together the reports are longer than the longest message, also when compressed.
 #[test]
+#[ignore = "slow"]
 fn node_joins_fifty_others_with_reports_of_64_tenants_without_ip_fragments() {
     in_virtual_time(async {
         let world = World::new(1);
@@ -135,8 +136,7 @@ fn every_node_agrees_again_after_changes_and_faults() {
         assert!(outcome.violations.is_empty(), "{:#?}", outcome.violations);
         return;
     }
-    let seeds = std::env::var("SPANMILL_SIMULATION_SEEDS");
-    let seeds = seeds.map_or(SEEDS, |text| range(&text));
+    let seeds = fixtures::simulation_seeds(SEEDS).unwrap();
     let (next, failures) = (AtomicU64::new(seeds.start), Mutex::new(Vec::new()));
     let longest = Mutex::new((Duration::ZERO, Duration::ZERO));
     let workers = thread::available_parallelism().map_or(1, usize::from);
@@ -189,13 +189,5 @@ fn planted_bugs_are_found() {
         });
         println!("{bug:?} is found with seed {found:?}");
         assert!(found.is_some(), "{bug:?}");
-    }
-}
-
-/// Parses `FIRST..END`, or the number of seeds from 0 on.
-fn range(text: &str) -> Range<u64> {
-    match text.split_once("..") {
-        Some((first, end)) => first.parse().unwrap()..end.parse().unwrap(),
-        None => 0..text.parse().unwrap(),
     }
 }

@@ -3,6 +3,7 @@
 
 mod faults;
 mod many_tenants;
+mod room;
 mod trouble;
 mod world;
 

@@ -134,10 +134,7 @@ fn run(trouble: Trouble, seed: u64, bug: Option<Bug>) -> Result<(), String> {
 }
 
 fn check(trouble: Trouble) {
-    let seeds = std::env::var("SPANMILL_SIMULATION_SEEDS").map_or(SEEDS, |text| {
-        let (first, end) = text.split_once("..").unwrap_or(("0", &text));
-        first.parse().unwrap()..end.parse().unwrap()
-    });
+    let seeds = fixtures::simulation_seeds(SEEDS).unwrap();
     let failed = seeds.filter_map(|seed| Some((seed, run(trouble, seed, None).err()?)));
     assert_eq!(failed.collect::<Vec<_>>(), []);
 }

@@ -11,6 +11,7 @@
 mod filters;
 mod functions;
 mod generate;
+mod query_corpus;
 mod random_queries;
 mod reference;
 mod searches;

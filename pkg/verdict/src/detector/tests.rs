@@ -145,6 +145,7 @@ fn long_pause_ends_problems_and_keeps_usual_values() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sources_are_limited_and_rare_ones_are_forgotten() {
     let mut detector = learned();
     for number in 0..2 * MAX_NAMED_SOURCES {

@@ -93,6 +93,7 @@ fn open_files() -> usize {
 }
 
 #[tokio::test]
+#[ignore = "counts the open files of the process"]
 async fn two_thousand_tenants_hold_no_files_and_no_tasks() {
     let (destination, url) = TestDestination::ruled(|_| Some(response_with(503, &[], ""))).await;
     let fixture = start(vec![endpoint(&url)], true);

@@ -111,6 +111,7 @@ async fn series_limit_costs_no_request_and_delays_no_other_series() {
 
 /// At its limit, Mimir stores the valid samples of each request.
 #[tokio::test]
+#[ignore = "slow"]
 async fn collection_of_24_000_series_takes_two_requests_at_most() {
     for message in BOTH {
         let (destination, url) = TestDestination::ruled(|request| {

@@ -21,6 +21,7 @@ async fn drained(fixture: &Fixture) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn backlog_arrives_once_and_in_order_whatever_a_large_request_gets() {
     for status in [307, 400, 401, 403, 413, 422, 429, 500, 502, 503] {
         let (destination, url) = TestDestination::ruled(move |request| {

@@ -1,0 +1,70 @@
+//! What `cargo install` and plain `cargo test` build.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use serde_json::Value;
+
+fn cargo(arguments: &[&str]) -> String {
+    let output = Command::new(env!("CARGO"))
+        .args(["--frozen", "--color=never"])
+        .args(arguments)
+        // The default members depend on the directory.
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns the name, version and features of each crate that `cargo tree` lists.
+fn crates(selection: &[&str]) -> BTreeSet<String> {
+    let tree = cargo(&[&["tree", "--prefix=none", "--format={p} {f}"], selection].concat());
+    tree.lines().map(|line| line.replace(" (*)", "")).collect()
+}
+
+fn names<'a>(crates: impl Iterator<Item = &'a String>) -> Vec<&'a str> {
+    crates.filter_map(|line| line.split(' ').next()).collect()
+}
+
+/// `cargo install` selects features for each program on its own, and builds a crate again if they differ.
+#[test]
+fn spanmillctl_reuses_the_crates_of_the_server_except_for_kafka() {
+    let server = crates(&["--edges=no-dev", "--package=spanmill"]);
+    let commands = crates(&["--edges=no-dev", "--package=spanmillctl"]);
+    assert_eq!(
+        names(commands.difference(&server)),
+        [
+            "spanmill-app",
+            "spanmill-kafka",
+            "spanmill-migration",
+            "spanmillctl"
+        ]
+    );
+}
+
+#[test]
+fn make_test_reuses_the_crates_of_cargo_test() {
+    let (default, all) = (crates(&[]), crates(&["--workspace"]));
+    assert_eq!(names(default.difference(&all)), [""; 0]);
+}
+
+#[test]
+fn cargo_test_covers_exactly_the_crates_that_need_no_librdkafka() {
+    let dependents = crates(&["--workspace", "--invert=rdkafka-sys"]);
+    let dependents = names(dependents.iter());
+    let metadata = cargo(&["metadata", "--no-deps", "--format-version=1"]);
+    let metadata: Value = serde_json::from_str(&metadata).unwrap();
+    let default_members = metadata["workspace_default_members"].as_array().unwrap();
+    for package in metadata["packages"].as_array().unwrap() {
+        let name = package["name"].as_str().unwrap();
+        let mut targets = package["targets"].as_array().unwrap().iter();
+        let is_tested = default_members.contains(&package["id"])
+            && targets.any(|target| target["test"] == true || target["doctest"] == true);
+        assert_eq!(
+            is_tested,
+            !dependents.contains(&name),
+            "{name}: see `default-members` in Cargo.toml"
+        );
+    }
+}
