@@ -45,7 +45,6 @@ fn placement(generators: u64) -> Placement {
         token_seed: number.wrapping_mul(0x9e37_79b9_7f4a_7c15),
         tokens: TOKENS,
         version: "1.0.0".into(),
-        can_be_home: true,
         is_alive: true,
     });
     Placement::new(members.collect())

@@ -1,6 +1,6 @@
 //! Settings of a cluster that the Helm chart passes as environment variables.
 //!
-//! Earlier versions ignore an unknown variable, but reject an unknown key. So a pod of such a version
+//! Version 0.1.0 ignores an unknown variable, but rejects an unknown key. So a pod of that version
 //! that restarts during an upgrade can still read the configuration file of the new chart.
 
 use std::{fs, io};

@@ -1,21 +1,20 @@
-//! A rolling upgrade of a cluster from each release to this version, and back.
+//! Upgrades from each release. A cluster of 0.2.0 changes to this version node by node, and back.
 
 mod accounts;
+mod from_0_1;
 mod long_gossip;
 mod settings_reports;
 mod single_process;
 mod zones;
 
-use std::cmp::Ordering;
 use std::path::PathBuf;
 
 use anyhow::ensure;
 use spanmill_integration::binaries::binary;
-use spanmill_integration::remote_write_sink::{Received, ReceivedSeries, SinkResponse};
+use spanmill_integration::remote_write_sink::{Received, ReceivedSeries};
 use spanmill_integration::{Clients, ClusterConfig, Network, needs};
 
 use super::harness::{BETWEEN, Cluster};
-use super::removal::prepare_downscale;
 
 /// A released version. `RELEASES` in the `Makefile` has the same names.
 #[derive(Clone, Copy)]
@@ -32,37 +31,33 @@ struct Release {
     first_start: &'static str,
 }
 
-const WITHOUT_HOMES: Release = Release {
+const FIRST_0_1_0: Release = Release {
     name: "64d62cf7",
     version: "0.1.0",
     has_homes: false,
     has_fast_buckets: false,
     first_start: "{}",
 };
-const WITH_HOMES: Release = Release {
+const SECOND_0_1_0: Release = Release {
     name: "88b52431",
     version: "0.1.0",
     has_homes: true,
     has_fast_buckets: false,
     first_start: "memberlist: {bootstrap: true}",
 };
-const WITH_VOTERS: Release = Release {
+const THIRD_0_1_0: Release = Release {
     name: "ce549916",
     has_fast_buckets: true,
-    ..WITH_HOMES
+    ..SECOND_0_1_0
 };
-const WITH_ACCOUNTS: Release = Release {
+const V0_2_0: Release = Release {
     name: "a379b0d2",
     version: "0.2.0",
-    ..WITH_VOTERS
+    ..THIRD_0_1_0
 };
 
 /// Gives the tenant all generators, so that two of them are helpers. By default it has only one.
 const WITH_HELPERS: &str = "overrides: {defaults: {metrics_generator: {ring_size: 0}}}";
-
-/// Does the same, and gives all versions the buckets that are the default of this one.
-const WITH_HELPERS_AND_BUCKETS: &str = "overrides: {defaults: {metrics_generator: {ring_size: 0, processor: \
-    {service_graphs: {histogram_buckets: [0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8]}}}}}";
 
 impl Release {
     fn program(self) -> anyhow::Result<PathBuf> {
@@ -73,89 +68,16 @@ impl Release {
 }
 
 #[test]
-fn upgrade_from_64d62cf7_and_back_loses_and_doubles_nothing() -> anyhow::Result<()> {
-    upgrade_node_by_node_and_back(WITHOUT_HOMES, "{}")
-}
-
-#[test]
-fn upgrade_from_88b52431_and_back_loses_and_doubles_nothing() -> anyhow::Result<()> {
-    upgrade_node_by_node_and_back(WITH_HOMES, "{}")
-}
-
-#[test]
-fn upgrade_from_ce549916_and_back_loses_and_doubles_nothing() -> anyhow::Result<()> {
-    // As in an upgrade of the Helm chart. The release ignores this variable.
-    upgrade_with_environment(WITH_VOTERS, "{}", &["SPANMILL_INSTALLATION=tracing"])
-}
-
-#[test]
 fn upgrade_from_a379b0d2_and_back_loses_and_doubles_nothing() -> anyhow::Result<()> {
-    upgrade_node_by_node_and_back(WITH_ACCOUNTS, "{}")
-}
-
-#[test]
-fn upgrade_from_64d62cf7_with_helpers_loses_no_duration() -> anyhow::Result<()> {
-    upgrade_node_by_node_and_back(WITHOUT_HOMES, WITH_HELPERS)
-}
-
-#[test]
-fn upgrade_from_88b52431_with_helpers_loses_no_duration() -> anyhow::Result<()> {
-    upgrade_node_by_node_and_back(WITH_HOMES, WITH_HELPERS)
-}
-
-#[test]
-fn upgrade_from_ce549916_with_helpers_loses_no_duration() -> anyhow::Result<()> {
-    upgrade_node_by_node_and_back(WITH_VOTERS, WITH_HELPERS)
+    upgrade_node_by_node_and_back(V0_2_0, "{}")
 }
 
 #[test]
 fn upgrade_from_a379b0d2_with_helpers_loses_no_duration() -> anyhow::Result<()> {
-    upgrade_node_by_node_and_back(WITH_ACCOUNTS, WITH_HELPERS)
-}
-
-#[test]
-fn upgrade_from_88b52431_with_own_buckets_loses_no_duration() -> anyhow::Result<()> {
-    upgrade_node_by_node_and_back(WITH_HOMES, WITH_HELPERS_AND_BUCKETS)
-}
-
-#[test]
-fn upgraded_generators_deliver_the_samples_of_a_removed_earlier_one() -> anyhow::Result<()> {
-    let previous = WITHOUT_HOMES.program()?;
-    Network::run(async |mut network| {
-        let mut cluster = Cluster::start_with(&mut network, "{}", &previous).await?;
-        for node in &mut cluster.generators[1..] {
-            node.set_program(&binary("spanmill")?);
-            node.restart().await?;
-        }
-        cluster.wait_for_generators(3).await?;
-        let distributors = cluster.addresses();
-        let remove = async |clients: &Clients| {
-            cluster
-                .sink
-                .always_respond(Some(SinkResponse::status(503)?));
-            clients.more(2 * BETWEEN).await?;
-            let mut earlier = cluster.generators.remove(0);
-            prepare_downscale(&earlier, reqwest::Method::POST).await?;
-            earlier.stop().await?;
-            cluster.sink.always_respond(None);
-            Ok(cluster)
-        };
-        let (mut cluster, sent) = Clients::during(distributors, remove).await?;
-        cluster.is_exact(&sent, 0.99).await?;
-        cluster.stop_nodes().await
-    })
+    upgrade_node_by_node_and_back(V0_2_0, WITH_HELPERS)
 }
 
 fn upgrade_node_by_node_and_back(release: Release, settings: &str) -> anyhow::Result<()> {
-    upgrade_with_environment(release, settings, &[])
-}
-
-/// Upgrades and goes back. Each node gets `environment` with its upgrade, and keeps it.
-fn upgrade_with_environment(
-    release: Release,
-    settings: &str,
-    environment: &[&str],
-) -> anyhow::Result<()> {
     let previous = release.program()?;
     Network::run(async |mut network| {
         let next = binary("spanmill")?;
@@ -166,13 +88,6 @@ fn upgrade_with_environment(
                 .with(settings)
         };
         let mut cluster = Cluster::start_configured(&mut network, &previous, configure).await?;
-        for node in cluster
-            .generators
-            .iter_mut()
-            .chain(&mut cluster.distributors)
-        {
-            node.set_environment(environment.iter().copied().map(str::to_owned).collect());
-        }
         let distributors = cluster.addresses();
         let false_report = settings_reports::watch(&cluster);
         let roll = async |clients: &Clients| {
@@ -205,19 +120,6 @@ fn upgrade_with_environment(
                     clients.more(BETWEEN).await?;
                     settings_reports::check(&cluster, &format!("d{}", index + 1), version).await?;
                 }
-                let is_named = program == &previous && !release.has_homes;
-                cluster
-                    .sink
-                    .eventually("the end of the other version's series", |received| {
-                        let mut active =
-                            received.every_series().filter(|series| !series.has_ended());
-                        let other = active.find(|series| {
-                            series.labels.contains_key("spanmill_instance") != is_named
-                        });
-                        ensure!(other.is_none(), "{other:?}");
-                        Ok(())
-                    })
-                    .await?;
             }
             Ok(cluster)
         };
@@ -227,13 +129,13 @@ fn upgrade_with_environment(
         };
         cluster.is_exact(&sent, 0.99).await?;
         cluster.stop_nodes().await?;
-        check_edges(&cluster.sink.received(), release)
+        check_edges(&cluster.sink.received())
     })
 }
 
 /// Checks that the edges of [`Clients`] have a duration for each call, in no bucket that it does not belong to, and
 /// that their counters never start again.
-fn check_edges(received: &Received, release: Release) -> anyhow::Result<()> {
+fn check_edges(received: &Received) -> anyhow::Result<()> {
     let of_metric = |name: &str, le: Option<&str>| -> Vec<&ReceivedSeries> {
         let name = format!("traces_service_graph_request_{name}");
         let is_wanted = |series: &&ReceivedSeries| {
@@ -262,14 +164,7 @@ fn check_edges(received: &Received, release: Release) -> anyhow::Result<()> {
             total(&all)
         );
         for series in all {
-            // The series of a version without homes end when it is replaced. A staleness marker is NaN.
-            let continues = |pair: &[(i64, f64)]| match release.has_homes {
-                true => pair[0].1 <= pair[1].1,
-                false => pair[0]
-                    .1
-                    .partial_cmp(&pair[1].1)
-                    .is_none_or(Ordering::is_le),
-            };
+            let continues = |pair: &[(i64, f64)]| pair[0].1 <= pair[1].1;
             ensure!(series.points.windows(2).all(continues), "{series:?}");
         }
     }

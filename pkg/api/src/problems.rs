@@ -31,7 +31,7 @@ pub struct Verdict {
     #[serde(default)]
     pub notices: Vec<Problem>,
     /// Whether the state is `unclear` because there are too few requests to tell.
-    // This is no state of its own, because earlier versions reject states that they do not know.
+    // This is no state of its own, because `spanmillctl` 0.1.0 rejects states that it does not know.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_too_few_requests: bool,
 }

@@ -105,7 +105,7 @@ impl BlockStorage {
                 self.delete_all(std::mem::take(&mut expired)).await?;
             }
         }
-        // An index ends with the last block of its window, also if an older version has deleted the tenant.
+        // An index ends with the last block of its window, also if version 0.1.0 has deleted the tenant.
         for index in indexes {
             if with_blocks.contains(&index.window) {
                 without_index.remove(&index.window);

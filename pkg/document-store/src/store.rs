@@ -36,7 +36,7 @@ const OWN_SETTINGS: ObjectKind = ObjectKind {
     max_bytes: MAX_DOCUMENT_BYTES + 1_024,
 };
 
-/// The operator's settings for a tenant, and the history. Versions without them ignore this name.
+/// The operator's settings for a tenant, and the history. The first and second 0.1.0 ignore this name.
 const RECORD: ObjectKind = ObjectKind {
     name: "operator.json",
     max_bytes: 8 * MAX_DOCUMENT_BYTES,

@@ -9,7 +9,6 @@
 mod awaited;
 mod calls;
 mod copy_patches;
-mod earlier_buckets;
 mod entries;
 mod entry;
 mod lock_waits;
@@ -90,8 +89,6 @@ struct HomeState {
     placement: ArcSwap<Placement>,
     holds_tenants: AtomicBool,
     awaited: Mutex<Option<Awaited>>,
-    /// The other generators when this one began to stop, and whether any of them ran an earlier version.
-    generators_before_stop: Mutex<(Vec<String>, bool)>,
     entries: Entries,
     lock_waits: LockWaits,
     /// The value of [`Tenants::changes`] at the last tick.
@@ -133,7 +130,6 @@ impl Homes {
             placement: ArcSwap::default(),
             holds_tenants: AtomicBool::new(false),
             awaited: Mutex::default(),
-            generators_before_stop: Mutex::default(),
             entries: Entries::default(),
             lock_waits: LockWaits::default(),
             seen_instances: AtomicU64::new(0),

@@ -242,7 +242,7 @@ fn load_latest(
     without_state
 }
 
-/// Restores files that last only from a planned stop to the next start: those of a cluster, and of earlier versions.
+/// Restores files that last only from a planned stop to the next start: those of a cluster, and of 0.1.0.
 fn restore_once(
     tenants: &Tenants,
     homes: Option<&Homes>,

@@ -50,7 +50,7 @@ pub struct State {
 pub struct Increments {
     /// The incarnation of the sender, and a number that increases within it. Both are 0 until they are sent.
     pub id: (u64, u64),
-    /// The memory of the only generator that may take them. With 0 any home may, as in a mixed cluster, and its
+    /// The memory of the only generator that may take them. With 0 any home may, as in the second 0.1.0, and its
     /// state says whether it has them already.
     pub for_memory: u64,
     /// The number of their spans.
@@ -104,7 +104,7 @@ pub struct Answer {
     pub home: Option<NodeId>,
     /// From a home: the last version that a quorum has confirmed, or the default before the first.
     pub published: Option<Version>,
-    /// For an invitation: the ancestry of that version. Versions without a roster send none.
+    /// For an invitation: the ancestry of that version.
     pub ancestry: Option<Vec<Version>>,
     /// For a claim: its newest mark. For a probe: that of its newest state.
     pub mark: Mark,

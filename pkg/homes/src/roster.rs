@@ -24,7 +24,7 @@ pub struct Epoch {
     pub number: u64,
     /// The generators that vote.
     pub voters: Voters,
-    /// The voter whose half is a quorum. Only version 0.1.0 sets it, while the other half is out of reach.
+    /// The voter whose half is a quorum. Only epochs that the third 0.1.0 has stored have one.
     pub casting_vote: Option<NodeId>,
 }
 

@@ -207,11 +207,10 @@ impl<'a> Step<'a> {
         self.tenant.vote.epoch = self.tenant.vote.epoch.max(epoch);
         // A home without processors would discard the counts of a generator that has some.
         let is_unfit = self.host.lacks_processors() && !lacks_processors;
+        let votes = self.view.votes_in(epoch) || self.view.votes_without_epoch(sender, epoch);
         let answer = match kind {
             // `Rejected` would make a home step down. Without a decision, the sender repeats its request.
-            Kind::Claim(_) | Kind::Copy(_) | Kind::Mark(_) if !self.view.votes_in(epoch) => {
-                Answer::default()
-            }
+            Kind::Claim(_) | Kind::Copy(_) | Kind::Mark(_) if !votes => Answer::default(),
             Kind::Probe => self.answer_probe(sender, lacks_processors),
             Kind::Claim(term) => self.answer_claim(sender, term, lacks_processors),
             Kind::Copy(state) => self.answer_copy(sender, state),

@@ -22,11 +22,6 @@ pub struct View {
     pub roster: Option<Arc<Roster>>,
     /// Whether this generator has voted for the next roster. Then it no longer votes in the present epoch.
     pub is_sealed: bool,
-    /// Whether a generator runs a version without a roster, or did when all began to stop. Then the rules of that
-    /// version apply.
-    pub is_mixed: bool,
-    /// Whether a generator runs any earlier version, whose votes do not name the home.
-    pub has_earlier_version: bool,
     /// Whether the generators that are missing in `peers` have had the time to answer.
     pub is_settled: bool,
     /// Whether a voter, or a generator in the ring, is missing in `peers`.
@@ -70,9 +65,9 @@ impl Default for Awaited {
 }
 
 impl View {
-    /// Returns the number of the epoch; 0 without a roster, and in a mixed cluster.
+    /// Returns the number of the epoch; 0 without a roster.
     pub fn epoch(&self) -> u64 {
-        let roster = self.roster_in_force();
+        let roster = self.roster.as_ref();
         roster.map_or(0, |roster| roster.current.number)
     }
 
@@ -88,7 +83,7 @@ impl View {
 
     /// Returns a time after which these nodes have the mark of every sample.
     pub(crate) fn covered_after_ms(&self, nodes: &Voters) -> Option<i64> {
-        let roster = self.roster_in_force()?;
+        let roster = self.roster.as_ref()?;
         let lost = |id: &str| Some(&self.generator(id)?.lost_marks);
         // A generator that has crashed later than the others has a higher bound, which may not be needed.
         let bounds = nodes.keys().filter_map(|id| Some(lost(id)?.until_ms));
@@ -104,26 +99,23 @@ impl View {
         covered.min()
     }
 
-    /// Returns whether this generator votes on requests of an epoch. Those of a mixed cluster have none.
+    /// Returns whether this generator votes on requests of an epoch.
     pub(crate) fn votes_in(&self, epoch: u64) -> bool {
         let current = self.roster.as_ref().map(|roster| roster.current.number);
-        lacks_epoch(epoch) || current == Some(epoch) && !self.is_sealed
+        current == Some(epoch) && !self.is_sealed
     }
 
     /// Returns whether these nodes are a quorum.
     pub(crate) fn is_quorum(&self, nodes: &Voters) -> bool {
-        if let Some(has_quorum) = self.quorum_by_gossip() {
-            return has_quorum;
-        }
         let has = |id: &str, memory| nodes.get(id) == Some(&memory);
         self.roster
             .as_ref()
             .is_some_and(|roster| roster.current.is_quorum(has))
     }
 
-    /// Returns the generators that have voted since an epoch; `None` if all do, as in a mixed cluster.
+    /// Returns the generators that have voted since an epoch; `None` without a roster.
     pub(crate) fn voters_since(&self, epoch: u64) -> Option<BTreeSet<NodeId>> {
-        let roster = self.roster_in_force()?;
+        let roster = self.roster.as_ref()?;
         Some(roster.voters_since(epoch).cloned().collect())
     }
 
@@ -167,7 +159,7 @@ impl View {
         // The numbers of memories and epochs are the times at which they began.
         let has_crashed = self.generator(home).is_some_and(|it| it.memory > epoch);
         has_crashed
-            && !self.trusts_states_of(epoch)
+            && !lacks_epoch(epoch)
             && match &self.awaited {
                 Awaited::Only(ids) => ids
                     .iter()
@@ -178,7 +170,7 @@ impl View {
 
     /// Returns the number of the epoch before the present one, or of that if there is none.
     pub(crate) fn previous_epoch(&self) -> u64 {
-        let previous = self.roster_in_force().and_then(|it| it.earlier.last());
+        let previous = self.roster.as_ref().and_then(|it| it.earlier.last());
         previous.map_or(self.epoch(), |epoch| epoch.number)
     }
 
@@ -188,12 +180,13 @@ impl View {
 
     fn is_covered_by(&self, epoch: u64, knows: impl Fn(&str, u64) -> bool) -> bool {
         let covers = |roster: &Arc<Roster>| roster.is_covered_since(epoch, knows);
-        self.trusts_states_of(epoch) || self.roster.as_ref().is_some_and(covers)
+        lacks_epoch(epoch) || self.roster.as_ref().is_some_and(covers)
     }
 
     /// Returns whether an epoch is so old that voters may have deleted their votes of it.
     pub(crate) fn has_dropped(&self, epoch: u64) -> bool {
-        self.roster_in_force()
+        self.roster
+            .as_ref()
             .is_some_and(|roster| roster.has_dropped(epoch))
     }
 }

@@ -20,7 +20,6 @@ use self::agreement::{Acceptor, Proposal};
 pub use self::gossip::{Gossip, Identity, Phase, Sighting};
 pub use self::heartbeat::{Failure, Heartbeat};
 use self::heartbeat::{Link, Status, StatusVersion};
-use crate::earlier_versions;
 use crate::limits::{HEARTBEAT_INTERVAL, REVIEW_INTERVAL, SETTLING, SILENCE};
 use crate::roster::{NodeId, Roster};
 use crate::sample_bound::SampleBound;
@@ -244,14 +243,6 @@ impl Voting {
             && self.now >= self.quorum_changed + patience
     }
 
-    /// Returns whether this generator or a peer reaches one of version 0.1.0.
-    fn has_earlier_version(&self) -> bool {
-        let mut peers = self.peers();
-        // Voters have the lists of all. Those of resting links can be outdated.
-        let counts = |peer: &Status| self.is_voter(&self.own.id) || self.is_voter(&peer.id);
-        peers.any(|peer| !peer.limits_voters || peer.reaches_earlier_version && counts(peer))
-    }
-
     fn roster_id(&self) -> Option<(u64, u64)> {
         let roster = self.stored.roster.as_ref()?;
         Some((roster.origin, roster.current.number))
@@ -310,7 +301,7 @@ impl Voting {
 
     /// Derives the status and the view. News is sent with the next tick.
     fn update_view(&mut self) {
-        let mut peers: BTreeMap<_, _> = self
+        let peers: BTreeMap<_, _> = self
             .peers()
             .map(|peer| (peer.id.clone(), peer.as_peer()))
             .collect();
@@ -319,12 +310,7 @@ impl Voting {
             None => id == self.own.id && self.own.memory == memory,
         };
         let roster = self.stored.roster.as_ref();
-        let is_mixed = self.gossip.is_mixed() || self.view.is_mixed && self.gossip.all_stop(&peers);
-        let has_quorum = if is_mixed {
-            self.gossip.has_quorum_of_earlier_versions(&peers)
-        } else {
-            roster.is_some_and(|roster| roster.current.is_quorum(reaches))
-        };
+        let has_quorum = roster.is_some_and(|roster| roster.current.is_quorum(reaches));
         // It still votes, but gives its tenants away. Gossip cannot tell the others, because they reject it.
         let stands_back = self.gossip.has_wrong_clock && peers.values().any(|peer| peer.has_quorum);
         let has_quorum = has_quorum && !stands_back;
@@ -347,7 +333,6 @@ impl Voting {
             proven_epoch: self.gossip.proven_epoch,
             is_retiring: self.gossip.is_retiring,
             limits_voters: true,
-            reaches_earlier_version: self.peers().any(|peer| !peer.limits_voters),
             hears: Arc::new(heard.collect()),
             reaches: peers.keys().cloned().collect(),
             lost_marks: self.status.lost_marks.clone(),
@@ -365,10 +350,8 @@ impl Voting {
                 ..status
             };
         }
-        peers.extend(self.gossip.peers_without_a_roster());
         let generators = self.gossip.nodes.iter().filter(|it| it.node.is_generator);
         let mut known = generators.map(|it| &it.node.id).chain(self.links.keys());
-        let settling = earlier_versions::settling_time(is_mixed);
         let is_complete = known.all(|id| peers.contains_key(id));
         let shared = self.view.roster.clone();
         let shared = shared
@@ -381,9 +364,7 @@ impl Voting {
             peers,
             roster,
             is_sealed: self.status.is_sealed,
-            is_mixed,
-            has_earlier_version: self.gossip.is_mixed() || self.has_earlier_version(),
-            is_settled: is_complete || self.now >= self.quorum_changed + settling,
+            is_settled: is_complete || self.now >= self.quorum_changed + SETTLING,
             misses_a_generator: !is_complete,
             horizon_ms: self.horizon_ms,
         };

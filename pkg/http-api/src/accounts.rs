@@ -10,13 +10,12 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use model::TenantId;
 use overrides::{AccountChange, Accounts, UserOverridesError};
-use server::Authentication;
 use server::authentication::{IssuedToken, Role, hash_token, new_token};
+use server::{Access, Authentication};
 use settings::Secret;
 
-use crate::access_rules::Access;
 use crate::api_routes::ApiRoutes;
-use crate::openapi::errors::{API_OFF, EARLIER_NODE, NOT_JSON, STORE_FULL, UNKNOWN_TOKEN};
+use crate::openapi::errors::{API_OFF, NOT_JSON, STORE_FULL, UNKNOWN_TOKEN};
 use crate::openapi::operation::Operation;
 use crate::operator_api::{CHANGE, OperatorApi, enabled};
 use crate::rejection::Rejection;
@@ -60,7 +59,7 @@ impl OperatorApi {
         origin: &RequestOrigin,
     ) -> Result<AccountResponse, Rejection> {
         let author = origin.attribution(change.comment())?;
-        let mut warnings = Vec::from_iter(self.check_versions(tenant, &change)?);
+        let mut warnings = Vec::new();
         if matches!(change, AccountChange::Create(_)) {
             warnings.extend(self.check_creation(tenant).await?);
         } else {
@@ -93,29 +92,6 @@ impl OperatorApi {
             response.warnings.push(warning.to_owned());
         }
         Ok(self.with_deletion(tenant, response))
-    }
-
-    /// Rejects a tenant's first account while a node could not read its record afterwards. An existing account only
-    /// gets a warning, because a revocation must stay possible.
-    fn check_versions(
-        &self,
-        tenant: &TenantId,
-        change: &AccountChange,
-    ) -> Result<Option<String>, Rejection> {
-        let Some(node) = self.tenants.node_without_accounts() else {
-            return Ok(None);
-        };
-        let why = format!(
-            "The version of the node {node} knows neither issued tokens nor suspensions. Upgrade or remove that node."
-        );
-        let can_be_first = matches!(
-            change,
-            AccountChange::Create(_) | AccountChange::Suspend(_) | AccountChange::Issue(_)
-        );
-        if can_be_first && !self.tenants.has_account(tenant) {
-            return Err(Rejection::new(StatusCode::CONFLICT, why));
-        }
-        Ok(Some(why))
     }
 
     /// Rejects an id that is in use, because a new customer would get the data of another one. Returns warnings.
@@ -196,10 +172,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
             .body::<CreateRequest>("POST")
             .errors(&[
                 API_OFF,
-                (
-                    409,
-                    "The tenant exists or is deleted, or a node has a version without accounts.",
-                ),
+                (409, "The tenant exists or is deleted."),
                 NOT_JSON,
                 STORE_FULL,
             ]),
@@ -215,7 +188,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
                 "Reject a tenant's requests, and keep its data",
             )
             .body::<StateRequest>("POST")
-            .errors(&[API_OFF, EARLIER_NODE, NOT_JSON, STORE_FULL]),
+            .errors(&[API_OFF, NOT_JSON, STORE_FULL]),
             |api, tenant, origin, Json(body)| {
                 change(api, tenant, origin, AccountChange::Suspend(body))
             },
@@ -251,7 +224,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
                 "Issue a token",
             )
             .body::<IssueRequest>("POST")
-            .errors(&[API_OFF, EARLIER_NODE, NOT_JSON, STORE_FULL]),
+            .errors(&[API_OFF, NOT_JSON, STORE_FULL]),
             |api, tenant, origin, Json(body)| {
                 change(api, tenant, origin, AccountChange::Issue(body))
             },

@@ -129,7 +129,7 @@ impl Default for GrpcClientConfig {
 }
 
 impl GrpcClientConfig {
-    /// Unknown values are no error, because earlier versions accepted any.
+    /// Unknown values are no error, because releases up to 0.2.0 accept any.
     pub(crate) fn has_compression(&self) -> bool {
         let value = self.grpc_compression.trim();
         let means_off = |word: &&str| value.eq_ignore_ascii_case(word);

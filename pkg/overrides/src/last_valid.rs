@@ -23,7 +23,7 @@ use crate::snapshot::Snapshot;
 
 const FILE: &str = "last-valid-overrides.json";
 
-/// The format with plans. Without any, format 1 is written, which earlier versions read.
+/// The format with plans. Without any, format 1 is written, which the second 0.1.0 reads.
 const FORMAT: u64 = 2;
 
 /// The content of the file.

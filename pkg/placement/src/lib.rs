@@ -19,4 +19,4 @@ pub use member::{DEAD, Member, MemberState, Role};
 pub use node_report::{Assignment, Assignments, HomeChoice, NodeReport, TenantReport};
 pub use placement::{MemberIndex, Placement};
 pub use placement_hash::placement_hash;
-pub use shuffle_shard::{Ranking, Shard, ShardSettings};
+pub use shuffle_shard::{Shard, ShardSettings};

@@ -30,8 +30,6 @@ pub struct Member {
     pub tokens: u16,
     /// The version of its software.
     pub version: Arc<str>,
-    /// Whether its version can be the home of tenants. Generators of other versions write their own series.
-    pub can_be_home: bool,
     /// Whether it is alive, according to the failure detector.
     pub is_alive: bool,
 }

@@ -25,7 +25,7 @@ pub struct NodeReport {
     pub load: f64,
     /// The estimated share of `memory_bytes` that its homes use, without those that are about to move away.
     pub memory: f64,
-    /// The memory that it can use without rejecting spans. 0 from versions that balance only CPU.
+    /// The memory that it can use without rejecting spans. 0 if it has not reported any.
     pub memory_bytes: u64,
     /// Its largest tenants.
     pub tenants: Vec<TenantReport>,

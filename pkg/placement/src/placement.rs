@@ -12,7 +12,7 @@ use model::Token;
 
 use crate::member::Member;
 use crate::node_report::Assignments;
-use crate::shuffle_shard::{Candidates, Ranking};
+use crate::shuffle_shard::Candidates;
 use token_table::TokenTable;
 
 /// The index of a member in [`Placement::members`].
@@ -27,7 +27,6 @@ pub struct Placement {
     /// Everything that depends only on the ids, zones and tokens of the members with tokens.
     owners: Arc<Owners>,
     assignments: Arc<Assignments>,
-    ranking: Ranking,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +61,6 @@ impl Placement {
             members,
             owners,
             assignments: Arc::clone(&self.assignments),
-            ranking: self.ranking,
         }
     }
 
@@ -73,17 +71,6 @@ impl Placement {
             assignments: Arc::new(assignments),
             ..self.clone()
         }
-    }
-
-    /// Returns the placement with another ranking.
-    #[must_use]
-    pub fn with_ranking(self, ranking: Ranking) -> Self {
-        Self { ranking, ..self }
-    }
-
-    /// Returns how tenants order the generators of different zones.
-    pub fn ranking(&self) -> Ranking {
-        self.ranking
     }
 
     /// Returns the sizes and homes of large tenants.

@@ -35,7 +35,6 @@ mod tests {
             token_seed: 7,
             tokens: 4,
             version: Arc::default(),
-            can_be_home: true,
             is_alive: true,
         }
     }

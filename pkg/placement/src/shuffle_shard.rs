@@ -15,7 +15,6 @@ use crate::member::Member;
 use crate::placement::{MemberIndex, Placement};
 
 pub(crate) use candidates::Candidates;
-pub use candidates::Ranking;
 use candidates::{Chosen, Preference};
 
 /// The settings of a tenant that decide which generators it uses.
@@ -54,16 +53,9 @@ impl Shard {
     /// [assignment](Placement::assignments) applies, and without one the tenant has one generator.
     pub fn of(placement: Arc<Placement>, tenant: &TenantId, settings: ShardSettings<'_>) -> Self {
         let assigned = placement.assignments().get(tenant.as_str());
-        let has_earlier_version = placement
-            .members()
-            .iter()
-            .any(|it| it.is_alive && !it.can_be_home);
-        let takes_any_span = !has_earlier_version && assigned.is_some_and(|it| it.takes_any_span);
+        let takes_any_span = assigned.is_some_and(|it| it.takes_any_span);
         let size = match settings.size {
             Some(size) => usize::try_from(size).unwrap_or(usize::MAX),
-            // Distributors of a version without homes use all generators, and all nodes must send both sides of a
-            // call to the same one.
-            None if has_earlier_version => 0,
             None => assigned.map_or(1, |assigned| assigned.size),
         };
         let first = match settings.home {
@@ -84,11 +76,7 @@ impl Shard {
         first: Option<MemberIndex>,
     ) -> Self {
         let tenant = xxh3_64(tenant.as_str().as_bytes());
-        let preference = Preference {
-            tenant,
-            first,
-            ranking: placement.ranking(),
-        };
+        let preference = Preference { tenant, first };
         Self {
             chosen: placement.candidates().choose(preference, size, &[]),
             placement,
@@ -138,13 +126,7 @@ impl Shard {
     /// home, and the second should keep a copy of its state.
     pub fn homes(&self) -> Vec<MemberIndex> {
         // `without` does not apply: a generator that one push avoids is still the tenant's home.
-        let mut order = self.placement.candidates().order(self.preference, &[]);
-        order.retain(|index| {
-            self.placement
-                .member(*index)
-                .is_some_and(|it| it.can_be_home)
-        });
-        order
+        self.placement.candidates().order(self.preference, &[])
     }
 
     /// Returns the generator that should be the tenant's home.

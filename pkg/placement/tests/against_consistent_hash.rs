@@ -73,7 +73,6 @@ proptest! {
             token_seed: *token_seed,
             tokens: *tokens,
             version: "1.0.0".into(),
-            can_be_home: true,
             is_alive: true,
         });
         let placement = Placement::new(members.collect());

@@ -44,7 +44,7 @@ impl LabelLimits {
 /// have any length.
 const MAX_TEXT_BYTES: usize = 64 << 10;
 
-/// The label with the generator that wrote a series, in clusters of versions without homes. It stays reserved,
+/// The label with the generator that wrote a series, in clusters of the first 0.1.0. It stays reserved,
 /// so that an attribute of that name has the same label in all versions.
 pub const INSTANCE_LABEL: &str = "spanmill_instance";
 

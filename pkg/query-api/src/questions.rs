@@ -135,7 +135,7 @@ pub struct SummaryQuestion {
 pub struct TraceQuestion {
     /// The trace id.
     pub id: [u8; 16],
-    /// See [`Question::is_disk_only`]. Older versions ignore this, and also answer from their copies.
+    /// See [`Question::is_disk_only`].
     #[serde(default)]
     pub is_disk_only: bool,
     /// The time range.

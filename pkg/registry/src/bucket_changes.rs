@@ -6,9 +6,7 @@
 
 use telemetry::Expected;
 
-use crate::common_metrics::CommonMetrics;
-use crate::limits::Limits;
-use crate::schema::{Column, Metric, Schema};
+use crate::schema::Schema;
 use crate::table::Table;
 use crate::tables::Tables;
 
@@ -90,28 +88,6 @@ impl Tables {
         let label_sets = table.counted(0..table.slots.len()).count() as u64;
         let more = label_sets * next.series().saturating_sub(table.schema.series());
         more == 0 || self.limiter.has_room_for(more)
-    }
-
-    /// Returns a copy of restored increments with other bounds.
-    pub(crate) fn with_bounds<'b>(&self, bounds: impl Fn(&Metric) -> Option<&'b [f64]>) -> Self {
-        let mut copy = Self::new(Limits::default(), true);
-        for source in &self.list {
-            let id = copy.add(source.schema.with_bounds(&bounds));
-            let mut common = CommonMetrics::new(&source.schema, &id.schema, Column::continues_as);
-            let Some((table, limiter)) = copy.get_mut(id.index) else {
-                continue;
-            };
-            for slot in source.slots.active(0..source.slots.len()) {
-                let number = table.readmit(slot.labels(), slot.head.is_overflow, false, limiter);
-                if let Some(number) = number.expected()
-                    && let Some(mut target) =
-                        common.add(slot, table, number, limiter, slot.head.updated_ms)
-                {
-                    common.add_exemplars(slot, &mut target, 0);
-                }
-            }
-        }
-        copy
     }
 }
 

@@ -14,7 +14,7 @@ use crate::counter_increase::{Baseline, Increase};
 use crate::increments::{self, AddedIncrements};
 use crate::lanes::Lanes;
 use crate::limits::{Counts, LabelStats, Limits, RegistryStats};
-use crate::schema::{Metric, Schema};
+use crate::schema::Schema;
 use crate::snapshot::{FrozenSeries, Snapshot, SnapshotHeader, SnapshotStats};
 use crate::survey::Survey;
 use crate::table::{LabelChange, Table};
@@ -270,12 +270,6 @@ impl Registry {
         let stats = increments::take(self.merged(header.saved_ms), header, idle_since_ms, out);
         self.lanes.shrink(&self.tables);
         stats
-    }
-
-    /// Returns a copy of restored increments. Classic histograms for which `bounds` returns some have these.
-    #[must_use]
-    pub fn with_bounds<'b>(&self, bounds: impl Fn(&Metric) -> Option<&'b [f64]>) -> Self {
-        Self::with_tables(self.tables.lock().with_bounds(bounds), 1)
     }
 
     /// Adds the counts of another registry, within the limits of this one.

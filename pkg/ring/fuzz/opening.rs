@@ -1,7 +1,7 @@
 //! The property that the fuzz target and the corpus test check: arbitrary bytes are rejected, and
 //! do not affect the datagrams that a member sends after them.
 
-use spanmill_ring::gossip::frame::{FrameDecoder, FrameEncoder, GossipKeys, Split};
+use spanmill_ring::gossip::frame::{FrameDecoder, FrameEncoder, GossipKeys};
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
@@ -22,7 +22,7 @@ pub(crate) fn check(bytes: &[u8]) {
         }
         let mut received = None;
         let mut encoder = FrameEncoder::new(keys, u64::MAX);
-        let Ok(datagrams) = encoder.encode(bytes, Split::ManyParts, NOW_MS) else {
+        let Ok(datagrams) = encoder.encode(bytes, NOW_MS) else {
             assert!(bytes.len() > usize::from(u16::MAX));
             continue;
         };

@@ -16,7 +16,7 @@ use chitchat::{
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use self::advertised_state::{AdvertisedState, FORGET};
+use self::advertised_state::{AdvertisedState, FORGET, GRPC};
 pub use self::datagram_socket::DatagramSocket;
 use self::encrypted_transport::EncryptedTransport;
 use self::failure_detector::{FailureDetector, IncarnationId};
@@ -25,6 +25,7 @@ use self::membership::Membership;
 pub use self::membership::{MemberStatus, StoppedGenerator};
 use self::seed_nodes::ResolvedSeeds;
 pub use self::seed_nodes::own_address;
+use self::version_gate::{Sighting, VersionGate};
 use crate::config::GossipSettings;
 use crate::ring::Shared;
 use crate::time;
@@ -37,9 +38,9 @@ pub(crate) mod failure_detector;
 pub mod frame;
 mod load_shedding;
 pub(crate) mod membership;
-mod peer_splits;
 pub(crate) mod seed_nodes;
 mod trailer;
+mod version_gate;
 
 /// The rounds of gossip without a new heartbeat after which a node counts as dead: 1.6 s at 200 ms.
 /// Its last heartbeat is still passed on for some rounds, so detection takes 2 to 3 s in all.
@@ -109,7 +110,7 @@ impl Gossip {
             shared: self.shared.clone(),
         };
         let state = self.shared.advertised_state(incarnation, time::now());
-        let keys = state.to_keys().into_iter();
+        let keys = VersionGate::default().keys(&state).into_iter();
         let keys = keys.map(|(key, value)| (key.to_owned(), value)).collect();
         let config = self.chitchat_config(&own);
         let handle = spawn_chitchat(config, keys, &transport).await?;
@@ -123,6 +124,7 @@ impl Gossip {
         own: &IncarnationId,
     ) -> anyhow::Result<()> {
         let mut detector = FailureDetector::new(self.settings.interval * DEAD_AFTER_ROUNDS);
+        let mut gate = VersionGate::default();
         let mut updates = interval(UPDATE_INTERVAL.min(self.settings.interval / 2));
         updates.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut seed_contacts = interval(SEED_INTERVAL_ALONE);
@@ -142,14 +144,14 @@ impl Gossip {
                 () = leaving.requested() => break,
             }
             handle
-                .with_chitchat(|chitchat| self.update(chitchat, own, &mut detector))
+                .with_chitchat(|chitchat| self.update(chitchat, own, &mut detector, &mut gate))
                 .await;
         }
         handle
             .with_chitchat(|chitchat| {
                 let mut state = self.shared.advertised_state(own.incarnation, time::now());
                 state.has_left = true;
-                publish(chitchat, &state);
+                publish(chitchat, &state, &gate);
             })
             .await;
         if self.shared.has_others() {
@@ -162,15 +164,20 @@ impl Gossip {
     }
 
     /// Publishes the state of this node, and updates the member list from the state of all nodes.
-    fn update(&self, chitchat: &mut Chitchat, own: &IncarnationId, detector: &mut FailureDetector) {
+    fn update(
+        &self,
+        chitchat: &mut Chitchat,
+        own: &IncarnationId,
+        detector: &mut FailureDetector,
+        gate: &mut VersionGate,
+    ) {
         let now = time::now();
-        publish(
-            chitchat,
-            &self.shared.advertised_state(own.incarnation, now),
-        );
+        let own_state = self.shared.advertised_state(own.incarnation, now);
+        publish(chitchat, &own_state, gate);
         self.publish_forgotten(chitchat, now);
         let mut nodes = Vec::new();
         let mut heartbeats = Vec::new();
+        let mut others = Vec::new();
         let mut forgotten: BTreeMap<String, u64> = BTreeMap::new();
         for (id, state) in chitchat.node_states() {
             let id = IncarnationId {
@@ -184,17 +191,27 @@ impl Gossip {
                 let known = forgotten.entry(node.to_owned()).or_default();
                 *known = until.max(*known);
             }
+            let advertised = AdvertisedState::read(&id, |key| state.get(key));
+            let sighting = Sighting::of(advertised.as_ref(), state.get(GRPC).is_some());
             if id != *own {
                 heartbeats.push((id.clone(), u64::from(state.heartbeat())));
+                others.push((id.clone(), sighting));
             }
-            if let Some(state) = AdvertisedState::read(&id, |key| state.get(key)) {
-                nodes.push((id, state));
-            }
+            nodes.extend(advertised.map(|state| (id, state)));
         }
         detector.update(heartbeats, now);
+        let mut peers = self.shared.peers.lock();
+        gate.update(&others, detector, peers.is_in_probation(), now);
+        peers.is_held_back = gate.is_closed();
+        drop(peers);
+        nodes.retain(|(id, state)| id == own || gate.admits(state));
         let membership = Membership::determine(nodes, own, detector, &forgotten, now);
-        self.shared
-            .update_members(membership, detector.last_heard(), now);
+        self.shared.update_members(
+            membership,
+            gate.hears_old_nodes(),
+            detector.last_heard(),
+            now,
+        );
     }
 
     /// Publishes the dead nodes that an operator asked this node to forget.
@@ -255,9 +272,13 @@ impl Gossip {
 }
 
 /// Publishes the state of this node.
-fn publish(chitchat: &mut Chitchat, state: &AdvertisedState) {
-    for (key, value) in state.to_keys() {
-        set(chitchat.self_node_state(), key, &value);
+fn publish(chitchat: &mut Chitchat, state: &AdvertisedState, gate: &VersionGate) {
+    let (own, keys) = (chitchat.self_node_state(), gate.keys(state));
+    if !keys.contains_key(GRPC) && own.get(GRPC).is_some() {
+        own.delete(GRPC);
+    }
+    for (key, value) in keys {
+        set(own, key, &value);
     }
 }
 
@@ -283,7 +304,8 @@ pub(crate) async fn resolve_seeds(
         shared.peers.lock().set_seeds(&resolved);
         let is_alone = !shared.has_others();
         let is_due = last_log.is_none_or(|last| time::since(last) >= ALONE_LOG_INTERVAL);
-        if is_alone && is_due && time::since(start) >= ALONE_LOG_DELAY {
+        let is_held_back = shared.peers.lock().is_held_back;
+        if is_alone && !is_held_back && is_due && time::since(start) >= ALONE_LOG_DELAY {
             last_log = Some(time::now());
             warn_alone(&resolved, &shared);
         } else if !is_alone && last_log.take().is_some() {
@@ -320,7 +342,7 @@ fn warn_alone(resolved: &ResolvedSeeds, shared: &Shared) {
         unresolved = resolved.failures.join(", "),
         own = %shared.gossip_address,
         "no other node answers: check that a node of memberlist.join_members is running, and that UDP \
-         datagrams of 1,200 bytes pass in both directions; nodes of earlier versions also need IP \
-         fragments. If a node rejects the gossip of this one, its log has the reason"
+         datagrams of 1,200 bytes pass in both directions. If a node rejects the gossip of this one, \
+         its log has the reason"
     );
 }

@@ -50,6 +50,12 @@ pub enum Isolation {
     /// The node would form a new cluster with fewer than this number of generators.
     #[error("a new cluster waits until {0} generators run, because of memberlist.min_generators")]
     TooFewGenerators(usize),
+    /// The cluster has nodes of 0.1.0.
+    #[error(
+        "this version does not join a cluster with nodes of 0.1.0; upgrade all nodes to 0.2.0 first, or stop \
+         all nodes and then start them with this version"
+    )]
+    OldCluster,
 }
 
 /// The state that this node keeps about the senders of gossip.
@@ -78,6 +84,8 @@ pub(crate) struct Peers {
     awaits_seeds_until: Instant,
     /// Whether this node reaches a majority of the voters.
     has_quorum: bool,
+    /// Whether the version gate keeps this node out of its cluster.
+    pub(crate) is_held_back: bool,
     /// `None` after the probation.
     probation_ends: Option<Instant>,
 }
@@ -107,6 +115,7 @@ impl Peers {
             waits_until: settings.cluster_id.map_or(now, |_| now + CONTACT_TIMEOUT),
             awaits_seeds_until: settings.installation.map_or(now, |_| now + SEED_PATIENCE),
             has_quorum: false,
+            is_held_back: false,
             probation_ends: Some(now + PROBATION),
         }
     }
@@ -129,6 +138,10 @@ impl Peers {
         self.has_quorum = has_quorum;
     }
 
+    pub(crate) fn is_in_probation(&self) -> bool {
+        self.probation_ends.is_some()
+    }
+
     fn is_own(&self, address: SocketAddr) -> bool {
         let is_local = || address.ip().is_loopback() || own_address(Some(address)) == address.ip();
         [self.bound, self.advertised].contains(&address)
@@ -139,7 +152,7 @@ impl Peers {
         self.election.own()
     }
 
-    /// Records an authentic message. Earlier versions send no cluster id.
+    /// Records an authentic message. The first 0.1.0 sends no cluster id.
     pub(crate) fn receive(
         &mut self,
         from: SocketAddr,
@@ -217,6 +230,9 @@ impl Peers {
 
     fn lack_of_contact(&self, now: Instant) -> Option<Isolation> {
         self.probation_ends?;
+        if self.is_held_back {
+            return Some(Isolation::OldCluster);
+        }
         if self.peak_other_members > 0 {
             return self.outnumbered(now);
         }

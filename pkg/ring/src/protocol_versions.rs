@@ -18,7 +18,7 @@ pub struct ProtocolVersions {
 impl ProtocolVersions {
     /// The versions that this release supports.
     pub const OURS: Self = Self {
-        oldest: 1,
+        oldest: 3,
         latest: 3,
     };
 
@@ -27,19 +27,14 @@ impl ProtocolVersions {
         (oldest <= latest).then_some(Self { oldest, latest })
     }
 
-    /// Returns whether the node takes part in the roster of voters, which version 2 adds.
-    pub fn has_roster(self) -> bool {
-        self.latest >= 2
+    /// Returns whether all versions are older than those of this release, as in 0.1.0.
+    pub(crate) fn is_too_old(self) -> bool {
+        self.latest < Self::OURS.oldest
     }
 
-    /// Returns whether the node knows [`Ranking::ByGenerator`](placement::Ranking), which version 3 adds.
-    pub(crate) fn ranks_by_generator(self) -> bool {
-        self.latest >= 3
-    }
-
-    /// Returns whether the node reads records with the accounts of tenants, which version 3 adds.
-    pub fn has_accounts(self) -> bool {
-        self.latest >= 3
+    /// Returns whether the node also works with releases that are too old for this one, as 0.2.0 does.
+    pub(crate) fn includes_too_old(self) -> bool {
+        self.oldest < Self::OURS.oldest
     }
 
     /// Parses the text form.

@@ -20,7 +20,7 @@ use self::diagnostics::SettingsComparison;
 pub use self::former_generators::FormerGenerator;
 use self::former_generators::KnownGenerators;
 use self::reports::Reports;
-use self::summary::{common_protocol, common_ranking, desired_generators};
+use self::summary::{common_protocol, desired_generators};
 use crate::advertised_address::{self, with_grpc_address};
 use crate::config::GossipSettings;
 use crate::gossip::advertised_state::AdvertisedState;
@@ -405,7 +405,6 @@ impl Shared {
                 token_seed: identity.token_seed,
                 tokens,
                 version: identity.version.clone(),
-                can_be_home: true,
                 is_alive: false,
             },
             load: own.load,
@@ -425,6 +424,7 @@ impl Shared {
     pub(crate) fn update_members(
         &self,
         membership: Membership,
+        hears_old_nodes: bool,
         last_heard: Option<Instant>,
         now: Instant,
     ) {
@@ -445,9 +445,9 @@ impl Shared {
         self.metrics.own(state, tokens, duplicate.is_some());
         let desired = desired_generators(&members, &self.reports.lock().parsed);
         self.metrics.members(&members, desired);
-        self.metrics.protocol(common_protocol(&members));
+        let protocol = common_protocol(&members).filter(|_| !hears_old_nodes);
+        self.metrics.protocol(protocol);
         self.own.lock().lifecycler.review_quarantine(&list, now);
-        let ranking = common_ranking(&members);
         // The lock covers all three lists, so that a query finds a generator that moves between them.
         let mut known = self.known_generators.lock();
         known.update(&members, &stopped, self.clock.unix_nanos());
@@ -456,13 +456,13 @@ impl Shared {
         drop(known);
         let old = self.view.placement();
         let assignments = assignments.filter(|it| it != old.assignments());
-        if old.members() != list || old.ranking() != ranking {
+        if old.members() != list {
             self.metrics.changes.inc();
         } else if assignments.is_none() {
             return;
         }
         // One step, so that the balancer sees that a choice has vanished together with its generator.
-        let mut new = old.with(list).with_ranking(ranking);
+        let mut new = old.with(list);
         if let Some(assignments) = assignments {
             new = new.with_assignments(assignments);
         }

@@ -139,7 +139,6 @@ mod tests {
             token_seed,
             tokens: 512,
             version: "".into(),
-            can_be_home: true,
             is_alive: true,
         }
     }

@@ -17,7 +17,6 @@ pub(crate) fn generator(number: u64) -> Member {
         token_seed: number.wrapping_mul(0x9e37_79b9_7f4a_7c15),
         tokens: TOKENS,
         version: "1.0.0".into(),
-        can_be_home: true,
         is_alive: true,
     }
 }

@@ -83,7 +83,7 @@ pub struct Push {
     /// The stream's time at the tenant's next record, even if the push lacks that record.
     #[prost(int64, tag = "6")]
     pub time_ms: i64,
-    /// The log that the positions refer to; `None` from earlier versions.
+    /// The log that the positions refer to; `None` in format 1, that of 0.1.0.
     #[prost(message, optional, tag = "7")]
     pub origin: Option<Origin>,
 }
@@ -190,7 +190,7 @@ pub struct Response {
     /// On request: the times up to which its tenants have counted.
     #[prost(message, repeated, tag = "2")]
     pub progress: Vec<TopicTime>,
-    /// Whether that list may lack tenants, because they have no home yet; `None` from earlier versions, which have no list.
+    /// Whether that list may lack tenants, because they have no home yet; `None` in format 1, which has no list.
     #[prost(bool, optional, tag = "3")]
     pub is_starting: Option<bool>,
 }
@@ -198,7 +198,7 @@ pub struct Response {
 /// The time before which all tenants of a generator have counted their records of one log of a topic.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct TopicTime {
-    /// [`Origin::topic`]. For positions from earlier versions, it equals `log`.
+    /// [`Origin::topic`]. For positions that 0.1.0 has saved, it equals `log`.
     #[prost(fixed64, tag = "1")]
     pub topic: u64,
     /// The time; `i64::MAX` if all positions in this log are continued in another one.

@@ -59,7 +59,7 @@ struct SavedStream {
     /// That of the last push.
     #[prost(message, optional, tag = "4")]
     origin: Option<Origin>,
-    /// The mark at `counted`; `None` from earlier versions.
+    /// The mark at `counted`; `None` if 0.1.0 has saved it.
     #[prost(message, optional, tag = "5")]
     mark: Option<Mark>,
     /// The mark in the log that this stream continues, until the stream has reached it.

@@ -57,7 +57,7 @@ pub struct Unopened {
 pub struct Progress {
     /// The times up to which their tenants have counted.
     pub times: Vec<TopicTime>,
-    /// Whether tenants may be missing, because a generator was silent, still starting, or of an earlier version.
+    /// Whether tenants may be missing, because a generator was silent or still starting.
     pub is_partial: bool,
 }
 

@@ -209,8 +209,6 @@ impl GeneratorDocument {
         let processor = &mut self.processor;
         let span_metrics = &mut processor.span_metrics;
         span_metrics.apply_preset(|key| is_set(&["processor", "span_metrics", key]));
-        let buckets = ["processor", "service_graphs", "histogram_buckets"];
-        processor.service_graphs.has_default_buckets = !is_set(&buckets);
         if self.compatibility == Compatibility::Tempo {
             let graphs = &mut processor.service_graphs;
             graphs.apply_tempo_defaults(|key| is_set(&["processor", "service_graphs", key]));

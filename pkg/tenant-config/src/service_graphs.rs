@@ -47,9 +47,6 @@ pub struct ServiceGraphsConfig {
     /// 0.05, and 0.1 to 12.8, each twice the one before; with `compatibility: tempo` only those from
     /// 0.1.
     pub histogram_buckets: Vec<f64>,
-    /// Whether no layer sets `histogram_buckets`. Then nodes of earlier versions have other buckets.
-    #[serde(skip)]
-    pub has_default_buckets: bool,
     /// Attributes that become labels. Default: none.
     pub dimensions: Vec<String>,
     /// Rules that change labels before an edge is counted, so that series with the same result are
@@ -197,7 +194,6 @@ impl Default for ServiceGraphsConfig {
             max_queues_and_databases: 250,
             use_http_status: true,
             histogram_buckets: [&FAST_BUCKETS[..], &tempo_buckets()].concat(),
-            has_default_buckets: true,
             dimensions: Vec::new(),
             relabel_configs: Vec::new(),
             virtual_nodes: VirtualNodes::All,

@@ -106,7 +106,7 @@ impl Default for Detector {
 impl Detector {
     /// Starts a period. The time since the previous one was not observed.
     pub fn begin(&mut self, Period { since_ms, until_ms }: Period) {
-        // Only the state of an earlier version has sources and no long scale.
+        // Only the state of 0.1.0 has sources and no long scale.
         if self.long.timeline.intervals.is_empty() {
             for (source, track) in &mut self.tracks {
                 track.upgrade(source);

@@ -146,7 +146,7 @@ impl Track {
         !self.is_current() && self.long.has_faded(least) && !is_watched
     }
 
-    /// Prepares what an earlier version has saved: only the short scale, without the failures that have no status.
+    /// Prepares what 0.1.0 has saved: only the short scale, without the failures that have no status.
     pub(crate) fn upgrade(&mut self, source: &Source) {
         let History {
             usual,

@@ -96,7 +96,7 @@ pub(super) fn one(tenant: &TenantResponse) -> String {
     if let Some(limit) = tenant.rate_limit_bytes {
         let _ = writeln!(text, "rate limit        {} per second", size(limit));
     }
-    // Earlier versions report none of these.
+    // Version 0.1.0 reports none of these.
     if let Some(condition) = &tenant.condition {
         let plan = printable(tenant.plan.as_deref().unwrap_or("-"));
         let _ = writeln!(text, "plan              {plan}");

@@ -1,44 +1,15 @@
-//! No tenant gets an account while a node could not read its record. From 0.2.0 on, versions share accounts.
+//! Nodes of 0.2.0 and of this version share the accounts of tenants.
 
 use std::path::Path;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
-use spanmill_integration::binaries::binary;
 use spanmill_integration::http::{client, text_of};
 use spanmill_integration::{ClusterConfig, Network, Node, Target, eventually};
 
 #[test]
-fn first_account_waits_for_the_upgrade_of_ce549916() -> anyhow::Result<()> {
-    let previous = super::WITH_VOTERS.program()?;
-    Network::run(async |mut network| {
-        let store = tempfile::tempdir()?;
-        let (current, mut earlier) = start(&mut network, &previous, store.path()).await?;
-        let post = |step: &str, body: &'static str| {
-            let url = current.admin(&format!("/api/v1/tenants/hooli/{step}"));
-            client()
-                .post(url)
-                .header("Content-Type", "application/json")
-                .body(body)
-        };
-        for (step, body) in [
-            ("create", "{}"),
-            ("suspend", "{}"),
-            ("tokens", r#"{"roles": ["write"]}"#),
-        ] {
-            ensure!(post(step, body).send().await?.status() == 409, "{step}");
-        }
-        earlier.set_program(&binary("spanmill")?);
-        earlier.restart().await?;
-        eventually("the creation", || text_of(post("create", "{}")))
-            .await
-            .map(drop)
-    })
-}
-
-#[test]
 fn accounts_and_reports_are_shared_with_a379b0d2() -> anyhow::Result<()> {
-    let previous = super::WITH_ACCOUNTS.program()?;
+    let previous = super::V0_2_0.program()?;
     Network::run(async |mut network| {
         let store = tempfile::tempdir()?;
         let (mut current, mut earlier) = start(&mut network, &previous, store.path()).await?;

@@ -1,28 +1,13 @@
-//! The first two releases accept at most four datagrams for a message of gossip. They still get long messages.
+//! Version 0.2.0 splits long messages of gossip in two ways, and accepts no compressed ones.
 
 use spanmill_integration::binaries::binary;
 use spanmill_integration::{ClusterConfig, Network, Node, Target};
 
-use super::{Release, WITH_ACCOUNTS, WITH_HOMES, WITH_VOTERS, WITHOUT_HOMES};
-
-#[test]
-fn long_messages_reach_64d62cf7() -> anyhow::Result<()> {
-    change_the_version_of_the_seed_node(WITHOUT_HOMES)
-}
-
-#[test]
-fn long_messages_reach_88b52431() -> anyhow::Result<()> {
-    change_the_version_of_the_seed_node(WITH_HOMES)
-}
-
-#[test]
-fn long_messages_reach_ce549916() -> anyhow::Result<()> {
-    change_the_version_of_the_seed_node(WITH_VOTERS)
-}
+use super::{Release, V0_2_0};
 
 #[test]
 fn long_messages_reach_a379b0d2() -> anyhow::Result<()> {
-    change_the_version_of_the_seed_node(WITH_ACCOUNTS)
+    change_the_version_of_the_seed_node(V0_2_0)
 }
 
 /// The seed node contacts no other node at its start, so the other one cannot know its version.

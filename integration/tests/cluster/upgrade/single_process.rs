@@ -9,7 +9,7 @@ use spanmill_integration::binaries::binary;
 use spanmill_integration::traces::{SpanKind, Traces, post};
 use spanmill_integration::{Prometheus, Spanmill, eventually};
 
-use super::{Release, WITH_ACCOUNTS, WITH_HOMES, WITH_VOTERS, WITHOUT_HOMES};
+use super::{FIRST_0_1_0, Release, SECOND_0_1_0, THIRD_0_1_0, V0_2_0};
 
 /// The number of servers, each with an edge.
 const SERVERS: u64 = 40;
@@ -22,28 +22,28 @@ const EDGE: &str = "traces_service_graph_request";
 
 #[tokio::test]
 async fn edges_of_64d62cf7_continue_and_return() -> anyhow::Result<()> {
-    upgrade_and_go_back(WITHOUT_HOMES, 0).await
+    upgrade_and_go_back(FIRST_0_1_0, 0).await
 }
 
 #[tokio::test]
 async fn edges_of_88b52431_continue_and_return() -> anyhow::Result<()> {
-    upgrade_and_go_back(WITH_HOMES, 0).await
+    upgrade_and_go_back(SECOND_0_1_0, 0).await
 }
 
 #[tokio::test]
 async fn edges_of_ce549916_continue_and_return() -> anyhow::Result<()> {
-    upgrade_and_go_back(WITH_VOTERS, 0).await
+    upgrade_and_go_back(THIRD_0_1_0, 0).await
 }
 
 #[tokio::test]
 async fn edges_of_a379b0d2_continue_and_return() -> anyhow::Result<()> {
-    upgrade_and_go_back(WITH_ACCOUNTS, 0).await
+    upgrade_and_go_back(V0_2_0, 0).await
 }
 
 #[tokio::test]
 async fn edges_keep_their_buckets_if_more_would_exceed_the_limit() -> anyhow::Result<()> {
     // One service can take 90 % of the limit.
-    upgrade_and_go_back(WITH_HOMES, SERVERS * SERIES_OF_AN_EDGE * 10 / 9 + 1).await
+    upgrade_and_go_back(SECOND_0_1_0, SERVERS * SERIES_OF_AN_EDGE * 10 / 9 + 1).await
 }
 
 /// Creates a request with both spans of one call of 4 ms to each server.

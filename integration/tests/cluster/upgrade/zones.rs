@@ -1,5 +1,4 @@
-//! In a cluster with zones, tenants get other homes when the last node of version 0.1.0 is upgraded. Later
-//! upgrades leave them where they are.
+//! In a cluster with zones, an upgrade leaves tenants where they are.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +6,7 @@ use anyhow::ensure;
 use spanmill_integration::binaries::binary;
 use spanmill_integration::{Clients, ClusterConfig, Network, eventually};
 
-use super::{Release, WITH_ACCOUNTS, WITH_VOTERS};
+use super::{Release, V0_2_0};
 use crate::cluster::harness::{BETWEEN, Cluster};
 
 const TENANTS: usize = 12;
@@ -16,16 +15,11 @@ const TENANTS: usize = 12;
 type Homes = BTreeSet<(String, usize)>;
 
 #[test]
-fn tenants_move_with_the_last_upgrade_and_back_without_a_reset() -> anyhow::Result<()> {
-    upgrade_and_go_back(WITH_VOTERS, true)
-}
-
-#[test]
 fn tenants_of_a379b0d2_keep_their_homes() -> anyhow::Result<()> {
-    upgrade_and_go_back(WITH_ACCOUNTS, false)
+    upgrade_and_go_back(V0_2_0)
 }
 
-fn upgrade_and_go_back(release: Release, moves_tenants: bool) -> anyhow::Result<()> {
+fn upgrade_and_go_back(release: Release) -> anyhow::Result<()> {
     let (previous, next) = (release.program()?, binary("spanmill")?);
     Network::run(async |mut network| {
         let configure = |it: ClusterConfig| {
@@ -46,15 +40,11 @@ fn upgrade_and_go_back(release: Release, moves_tenants: bool) -> anyhow::Result<
                 cluster.generators[index].restart().await?;
                 cluster.wait_for_generators(3).await?;
             }
-            for (index, program, have_moved) in [
-                (0, &next, false),
-                (1, &next, moves_tenants),
-                (1, &previous, false),
-            ] {
+            for (index, program) in [(0, &next), (1, &next), (1, &previous)] {
                 cluster.distributors[index].set_program(program);
                 cluster.distributors[index].restart().await?;
                 clients.more(BETWEEN).await?;
-                homes(&cluster, |now| (*now != before) == have_moved).await?;
+                homes(&cluster, |now| *now == before).await?;
             }
             Ok(cluster)
         };

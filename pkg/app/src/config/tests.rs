@@ -83,7 +83,6 @@ fn reads_recorded_settings_of_the_process_block() {
     let mut want = recorded(&BOTH);
     want.service_graphs.dimensions = vec!["region".to_owned()];
     want.service_graphs.histogram_buckets = vec![0.1, 0.3];
-    want.service_graphs.has_default_buckets = false;
     want.span_metrics.dimensions = vec!["http.method".to_owned()];
     want.span_metrics.histogram_buckets = vec![0.01, 0.1, 1.0];
     want.span_metrics.intrinsic_dimensions = IntrinsicDimensions {

@@ -20,7 +20,7 @@ pub struct ActivityReport {
     pub period_seconds: f64,
     /// Whether the tenant has a processor for span metrics.
     pub has_span_metrics: bool,
-    /// The names of the tenant's span metrics. Nodes of earlier versions do not send them.
+    /// The names of the tenant's span metrics.
     #[serde(default)]
     pub span_metric_names: SpanMetricNames,
     /// Whether the tenant has the processor `service-graphs`.
@@ -35,16 +35,16 @@ pub struct ActivityReport {
     pub edges: Vec<EdgeActivity>,
     /// The number of services and edges beyond the limit, which the report lacks.
     pub left_out: u64,
-    /// Spans that were rejected because of their time. Nodes of earlier versions do not send this.
+    /// Spans that were rejected because of their time.
     #[serde(default)]
     pub time_rejections: TimeRejections,
-    /// The problems. Nodes of earlier versions do not send them.
+    /// The problems.
     #[serde(default)]
     pub verdict: Verdict,
-    /// Whether recent spans are still in Kafka. Nodes of earlier versions could not read that as a state of the verdict.
+    /// Whether recent spans are still in Kafka. Nodes of 0.2.0 send and expect it here, not in the verdict.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_catching_up: bool,
-    /// The label for the queries of the requested service. Nodes of earlier versions do not send it.
+    /// The label for the queries of the requested service. Nodes of 0.2.0 do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant_label: Option<TenantLabel>,
     /// Details of the requested service.
@@ -90,7 +90,7 @@ impl Default for SpanMetricNames {
 pub struct ServiceActivity {
     /// The name of the service.
     pub name: String,
-    /// Its namespace; empty if it has none. Nodes of earlier versions do not send it.
+    /// Its namespace; empty if it has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub namespace: String,
     /// The kind of node.
@@ -112,7 +112,7 @@ pub struct MinuteActivity {
     pub errors_per_second: f32,
     /// The 95th percentile of durations in seconds, if there were requests.
     pub p95_seconds: Option<f32>,
-    /// Whether it was above the highest bound of the histogram. Nodes of earlier versions do not send this.
+    /// Whether it was above the highest bound of the histogram.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_p95_above: bool,
 }
@@ -154,7 +154,7 @@ pub struct EndpointActivity {
     pub kind: String,
     /// The spans.
     pub requests: Requests,
-    /// Whether they are requests of the service. Nodes of earlier versions do not send this.
+    /// Whether they are requests of the service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_request: Option<bool>,
 }
@@ -190,7 +190,7 @@ pub struct Requests {
     pub per_second: f64,
     /// Failed requests per second.
     pub errors_per_second: f64,
-    /// Whether the series have another number of failures. Nodes of earlier versions do not send this.
+    /// Whether the series have another number of failures.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub differs_from_status: bool,
     /// The durations of the requests.

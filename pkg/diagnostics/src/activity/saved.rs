@@ -60,7 +60,7 @@ impl Activity {
             recorded.operations.encode(&mut rest);
         }
         drop(recorded);
-        // Earlier versions read only the first block.
+        // Version 0.1.0 reads only the first block.
         if !rest.is_empty() {
             writer.write()?;
             writer.records = rest;

@@ -209,7 +209,6 @@ mod tests {
             token_seed: 1,
             tokens: 512,
             version: "".into(),
-            can_be_home: true,
             is_alive,
         }
     }

@@ -158,7 +158,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         let hash = placement_hash(placement);
         let delivery = |share: Share| {
             let owner = placement.member(MemberIndex(share.owner)).expected()?;
-            let other_home = home.filter(|home| home.0 != share.owner && owner.can_be_home);
+            let other_home = home.filter(|home| home.0 != share.owner);
             Some(ShareDelivery {
                 other_home: other_home.and_then(|home| placement.member(home)).cloned(),
                 ..ShareDelivery::new(context, owner, hash, share)

@@ -1,11 +1,11 @@
-//! The file `generators`: after a stop of all with an earlier version, a generator waits for the others.
+//! The file `generators`: after a stop of a whole cluster of 0.1.0, a generator waits for the others.
 //!
 //! A claim waits for the generator that the votes name as the home of its tenant. That cannot replace this wait:
-//! version 88b52431 saves no votes, and those of 0.1.0 name no home. A claim would find no trace of an absent
-//! generator's tenants, and start them at 0. This module can go once upgrades from these versions are not supported.
+//! the second 0.1.0 saves no votes, and those of the third name no home. A claim would find no trace of an absent
+//! generator's tenants, and start them at 0.
 
+use std::fs;
 use std::time::{Duration, Instant};
-use std::{fs, io};
 
 use homes::limits::MAX_CLOCK_LEAD_MS;
 use placement::{Member, MemberState, Placement};
@@ -18,8 +18,7 @@ const MAX_WAIT_FOR_GENERATORS: Duration = Duration::from_secs(60);
 
 /// The name of the file with the time of the stop, and the other generators at that time, one on each line.
 const GENERATORS_FILE: &str = "generators";
-/// The start of that file if the votes say which generators to wait for. The file is written even then, because an
-/// earlier version needs it after a rollback. That version reads the `+` as the sign of the time.
+/// The start of that file if 0.2.0 has written it, and its votes say which generators to wait for.
 const NO_WAIT: &str = "+";
 
 /// The other generators at the last planned stop. They may have saved the states of tenants.
@@ -33,24 +32,6 @@ pub(super) struct Awaited {
 }
 
 impl Homes {
-    /// Notes the other generators when this one begins to stop.
-    pub(super) fn note_generators(&self) {
-        let view = self.state.voter.view();
-        let generators = view.peers.keys().cloned().collect();
-        *self.state.generators_before_stop.lock() = (generators, !view.votes_name_homes());
-    }
-
-    pub(super) fn save_generators(&self, state_dir: &StateDir) -> io::Result<()> {
-        let (generators, needs_wait) = &*self.state.generators_before_stop.lock();
-        let now_ms = self.tenants.dependencies.clock.corrected_millis();
-        let mut text = format!("{}{now_ms}", if *needs_wait { "" } else { NO_WAIT });
-        for id in generators {
-            text = text + "\n" + id;
-        }
-        fs::create_dir_all(state_dir.path())?;
-        fs::write(state_dir.path().join(GENERATORS_FILE), text)
-    }
-
     /// Reads and deletes the list of the other generators at the last stop.
     pub(crate) fn restore_awaited_generators(&self, state_dir: &StateDir) {
         let path = state_dir.path().join(GENERATORS_FILE);

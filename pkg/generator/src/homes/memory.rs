@@ -222,7 +222,7 @@ impl TenantMemory {
         }
     }
 
-    /// Notes what an answer says about memory. Earlier versions report only `large_bytes`.
+    /// Notes what an answer says about memory. Version 0.2.0 reports only `large_bytes`.
     pub(super) fn read_answer(
         &mut self,
         (by, ticket): (&str, Ticket),

@@ -18,7 +18,6 @@ use telemetry::error_chain;
 use self::states::CollectedState;
 use super::calls::transfer_time;
 use super::copy_patches::CopyPatches;
-use super::earlier_buckets::for_any_version;
 use super::memory::TenantMemory;
 use super::shared_targets::SharedTargets;
 use super::spill::Spill;
@@ -167,8 +166,7 @@ impl Host for SeriesHost<'_> {
 
     fn lacks_processors(&self) -> bool {
         let processors = self.homes.tenants.config_of(self.tenant).processors;
-        // Earlier versions do not say whether they have any.
-        self.view.lets_unfit_homes_yield() && !processors.iter().any(Processor::makes_series)
+        !processors.iter().any(Processor::makes_series)
     }
 
     fn needs_copy(&self, body: &Bytes) -> bool {
@@ -234,8 +232,6 @@ impl Host for SeriesHost<'_> {
     }
 
     fn send(&mut self, to: &str, request: Request, ticket: Ticket) {
-        let is_for_any_home =
-            matches!(&request.kind, homes::Kind::Increments(counts) if counts.is_for_any_home());
         let patch = match &request.kind {
             homes::Kind::Copy(state) => {
                 let incarnation = self.view.peers.get(to).map_or(0, |it| it.incarnation);
@@ -246,18 +242,12 @@ impl Host for SeriesHost<'_> {
         let mut request = wire::request(self.tenant, &self.view.id, request);
         request.kind = patch.map(Kind::Patch).or(request.kind);
         request.full = self.series.memory.full_generators();
-        if let Some(Kind::Increments(increments)) = &mut request.kind {
-            if is_for_any_home {
-                *increments = for_any_version(
-                    &self.homes.tenants.config_of(self.tenant),
-                    std::mem::take(increments),
-                );
-            }
-            if let Some((helper, home)) = self.instance.as_ref().zip(self.view.peers.get(to)) {
-                self.series
-                    .targets
-                    .offer(helper, (to.to_owned(), home.incarnation), increments);
-            }
+        if let Some(Kind::Increments(increments)) = &mut request.kind
+            && let Some((helper, home)) = self.instance.as_ref().zip(self.view.peers.get(to))
+        {
+            self.series
+                .targets
+                .offer(helper, (to.to_owned(), home.incarnation), increments);
         }
         let Some(request) = self.spill.withhold(to, request, ticket) else {
             return;

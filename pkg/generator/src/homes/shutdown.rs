@@ -20,7 +20,6 @@ impl Homes {
         if is_permanent {
             voter.retire();
         }
-        self.note_generators();
         voter.enter(Phase::Leaving);
     }
 
@@ -63,8 +62,7 @@ impl Homes {
             let stays = matches!(member.state, MemberState::Joining | MemberState::Active);
             // The incarnation is the time of the start.
             let runs = member.is_alive || now_ms < member.incarnation.saturating_add(START_MS);
-            let is_candidate = member.role.generates() && member.can_be_home;
-            stays && runs && is_candidate && *member.id != view.id
+            stays && runs && member.role.generates() && *member.id != view.id
         });
         let may_wait = !self.state.may_leave_samples.load(Ordering::Relaxed);
         self.count_tenants(now, |step| match step.other_first() {
@@ -90,12 +88,6 @@ impl Homes {
     /// continue until [`is_settled`](Self::is_settled).
     pub fn stop(&self, is_permanent: bool, now: Instant) -> u64 {
         self.state.is_stopping.store(true, Ordering::Relaxed);
-        let placement = self.state.placement.load();
-        // The last generator with homes stops during a downgrade. Its next process cannot read the state.
-        let is_downgrade = placement
-            .members()
-            .iter()
-            .any(|member| member.owns_tokens() && !member.can_be_home);
         let mut ended = 0;
         // Holding the instances during the loop would delay a deletion.
         let tenants: Vec<_> = self
@@ -109,7 +101,7 @@ impl Homes {
                 continue;
             };
             instance.waiting_spans().expire();
-            let has_no_future = is_permanent || is_downgrade || !instance.is_saved_at_stop();
+            let has_no_future = is_permanent || !instance.is_saved_at_stop();
             self.with_tenant(&tenant, now, |step| {
                 // A full generator continues the series when it has room.
                 let may_wait = step.order.iter().any(|id| step.host.is_full(id));

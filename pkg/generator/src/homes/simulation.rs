@@ -26,8 +26,6 @@ use std::time::Duration;
 use placement::{Member, MemberState, Role};
 
 use self::cluster::{Cluster, GENERATORS, Options};
-use self::network::Traffic;
-use self::releases::Release;
 use self::scenario::{Scenario, run, run_with_topic, simulate};
 use crate::{Generator, TenantDeletionError};
 
@@ -35,9 +33,6 @@ use crate::{Generator, TenantDeletionError};
 const SEEDS: Range<u64> = 0..90;
 /// The seeds of which one must show a planted bug.
 const BUG_SEEDS: Range<u64> = 0..1_000;
-
-/// The distance between the seeds of a change of versions. These runs are long.
-const VERSION_STEP: usize = 31;
 
 /// Seeds with rare situations: series go stale on a home that is cut off; the answer with a final state is slow; two
 /// of three voters are stopped; one of two voters gets no answers, and proposes rosters at the same times as the other;
@@ -79,8 +74,6 @@ enum Bug {
     ConfirmsRejectedIncrements,
     /// After a restart, a voter does not know which generator has the state of a tenant.
     DoesNotWaitAfterARestart,
-    /// After a stop of all with an earlier version, a generator does not wait for the others.
-    IgnoresSavedGenerators,
     /// A helper applies the tenant's limit to its own label sets.
     HelperAppliesTheLimit,
     /// A generator does not tell the others which home it has chosen for a large tenant.
@@ -89,8 +82,6 @@ enum Bug {
     AnswersScrapesItself,
     /// A scrape gets values that no other generator has yet.
     AnswersScrapesBeforeTheCopy,
-    /// A generator of a version without homes is taken for a possible home.
-    OldGeneratorBecomesHome,
     /// Records from Kafka are committed as soon as they are counted.
     CommitsBeforeTheCopy,
     /// The state lacks the positions in Kafka.
@@ -104,7 +95,6 @@ impl Bug {
     fn scenario(self) -> Option<Scenario> {
         match self {
             Self::KeepsItsChoiceOfHome => Some(Scenario::Imbalance),
-            Self::OldGeneratorBecomesHome => Some(Scenario::Upgrade),
             Self::IgnoresMarks => Some(Scenario::Chaos),
             Self::IgnoresZones => Some(Scenario::ZoneFailure),
             Self::HidesItsLackOfAQuorum => Some(Scenario::BrokenMinority),
@@ -125,7 +115,6 @@ fn member(number: usize) -> Member {
         token_seed: number as u64,
         tokens: placement::tokens::TOKENS,
         version: "".into(),
-        can_be_home: true,
         is_alive: true,
     }
 }
@@ -164,8 +153,7 @@ fn every_tenant_has_one_writer_whatever_happens() {
 
 #[test]
 fn each_record_from_kafka_counts_once_whatever_happens() {
-    let seeds = seeds().filter(|seed| Scenario::of(*seed) != Scenario::Upgrade);
-    let failed = seeds.filter_map(|seed| {
+    let failed = seeds().filter_map(|seed| {
         let outcome = run_with_topic(Scenario::of(seed), seed, None);
         let first = outcome.violations.first()?;
         println!("seed {seed}: {first}\n  {}", outcome.log.join("\n  "));
@@ -263,76 +251,6 @@ fn replaced_generators_leave_no_trace_whatever_happens() {
 }
 
 #[test]
-fn versions_change_without_a_loss_whatever_happens() {
-    let failed = [Release::WithoutRoster, Release::WithAllVoters]
-        .map(|earlier| failed_seeds(Scenario::Versions(earlier), VERSION_STEP));
-    assert_eq!(failed, [[0_u64; 0]; 2]);
-}
-
-#[test]
-fn stop_of_all_in_a_mixed_cluster_resets_nothing() {
-    for (name, seed) in [
-        ("a generator with a slow clock returns", 660_868_493),
-        ("the earlier version stops and returns first", 62_178_196),
-    ] {
-        let outcome = simulate(
-            Scenario::Versions(Release::WithoutRoster),
-            seed,
-            None,
-            false,
-        );
-        assert!(outcome.violations.is_empty(), "{name}: {outcome:#?}");
-    }
-}
-
-#[test]
-fn versions_change_during_faults_whatever_happens() {
-    let failed = [Release::WithoutRoster, Release::WithAllVoters]
-        .map(|earlier| failed_seeds(Scenario::VersionsInFaults(earlier), VERSION_STEP));
-    assert_eq!(failed, [[0_u64; 0]; 2]);
-}
-
-#[test]
-fn single_crashes_reset_nothing_in_a_mixed_cluster_whatever_happens() {
-    let scenario = Scenario::VersionsAndCrashes(Release::WithoutRoster);
-    assert_eq!(failed_seeds(scenario, VERSION_STEP), [0_u64; 0]);
-}
-
-#[test]
-fn home_of_a_mixed_cluster_that_only_hears_gossip_is_no_second_writer() {
-    let options = Options {
-        pin: "node-1",
-        ..Options::default()
-    };
-    let directory = data_directory();
-    let mut cluster = Cluster::new(0, options, directory.path());
-    cluster.nodes[4].release = Release::WithoutRoster;
-    (0..5).for_each(|number| cluster.start(number));
-    cluster.wait(1_500);
-    cluster.start_sending();
-    cluster.wait(5_000);
-    cluster.crash(4, cluster.now_ms);
-    cluster.wait(5_000);
-    assert_eq!(cluster.homes_of_small_tenant(), [1]);
-    let kinds = [Traffic::Gossip, Traffic::Requests, Traffic::Answers];
-    let cuts = (0..5).flat_map(|to| kinds.map(|traffic| (traffic, 1, to)));
-    cluster.cuts.extend(cuts);
-    cluster.wait(12_000);
-    assert_eq!(cluster.homes_of_small_tenant().len(), 2);
-    assert_eq!(cluster.destination.falls(false).next(), None);
-}
-
-#[test]
-fn votes_of_earlier_versions_cannot_replace_the_list_of_generators() {
-    for earlier in [Release::WithoutRoster, Release::WithAllVoters] {
-        let (scenario, bug) = (Scenario::Versions(earlier), Bug::IgnoresSavedGenerators);
-        let mut violations =
-            (10..100).flat_map(|seed| simulate(scenario, seed, Some(bug), false).violations);
-        assert!(violations.any(|it| it.contains("reset")), "{earlier:?}");
-    }
-}
-
-#[test]
 fn generator_without_a_seat_gets_no_requests_about_the_tenants_of_others() {
     let options = Options {
         pin: "node-1",
@@ -397,9 +315,8 @@ fn planted_bugs_with_kafka_are_found() {
         (Bug::CommitsBeforeTheCopy, "lost"),
         (Bug::ForgetsPositions, "twice"),
     ] {
-        let seeds = BUG_SEEDS.filter(|seed| Scenario::of(*seed) != Scenario::Upgrade);
-        let mut violations =
-            seeds.flat_map(|seed| run_with_topic(Scenario::of(seed), seed, Some(bug)).violations);
+        let mut violations = BUG_SEEDS
+            .flat_map(|seed| run_with_topic(Scenario::of(seed), seed, Some(bug)).violations);
         assert!(
             violations.any(|violation| violation.contains(symptom)),
             "{bug:?} is not found"
@@ -435,7 +352,6 @@ fn planted_bugs_are_found() {
         (Bug::KeepsItsChoiceOfHome, "stays on the busy generator", 9),
         (Bug::AnswersScrapesItself, "scraped", 20),
         (Bug::AnswersScrapesBeforeTheCopy, "scraped", 224),
-        (Bug::OldGeneratorBecomesHome, "no samples", 39),
     ] {
         let has_symptom = |seed: &u64| {
             run(*seed, Some(bug))

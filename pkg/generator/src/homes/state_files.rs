@@ -10,7 +10,6 @@ use proto::cluster::{SavedHome, StateVersion, TenantState};
 use registry::Snapshot;
 use telemetry::error_chain;
 
-use super::earlier_buckets::for_any_version;
 use super::{Homes, Voter, wire};
 use crate::state::directory::{LoadError, SaveError, StateFile, TenantDir};
 
@@ -36,10 +35,6 @@ impl Homes {
                     tracing::error!(%tenant, %error, "cannot save the complete state of a tenant, the missing part restarts from 0 at the next start");
                 }
             }
-        }
-        if let Err(error) = self.save_generators(state_dir) {
-            let (path, error) = (state_dir.path().display(), error_chain(&error));
-            tracing::warn!(%path, %error, "cannot write to the state directory; if all generators stop, counters may restart from 0");
         }
         state_dir.end_planned_stop(is_complete);
         if tenants > 0 {
@@ -161,15 +156,7 @@ impl Homes {
 
     /// Returns the content of the file `home`.
     pub(super) fn file_content(&self, tenant: &TenantId, saved: Saved) -> SavedHome {
-        let (view, config) = (self.state.voter.view(), self.tenants.config_of(tenant));
-        let next_id = || (view.own.incarnation, self.state.next_sequence());
-        let mut saved = wire::saved(tenant, &view.id, saved, next_id);
-        saved.increments = saved
-            .increments
-            .into_iter()
-            .map(|counts| for_any_version(&config, counts))
-            .collect();
-        saved
+        wire::saved(tenant, &self.state.voter.view().id, saved)
     }
 
     /// Saves a tenant. Returns whether there was anything to save.

@@ -28,8 +28,8 @@ pub struct Voter(Arc<Shared>);
 /// The ring as a node sees it now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observation {
-    /// All members, each with whether its version has a roster.
-    pub members: Vec<(Member, bool)>,
+    /// All members.
+    pub members: Vec<Member>,
     /// See [`Gossip::forgotten`].
     pub forgotten: BTreeMap<NodeId, u64>,
 }
@@ -194,7 +194,7 @@ impl Voter {
     /// Returns the ids of all voters if this generator is one of them, and otherwise none.
     pub fn voters(&self) -> Vec<NodeId> {
         let view = self.view();
-        let voters = view.roster_in_force().map(|roster| &roster.current.voters);
+        let voters = view.roster.as_ref().map(|roster| &roster.current.voters);
         let voters = voters.filter(|voters| voters.contains_key(&view.id));
         voters.map_or_else(Vec::new, |voters| voters.keys().cloned().collect())
     }
@@ -267,13 +267,10 @@ impl Voter {
 
     /// Saves the votes at a planned stop, so that the next process has the same memory.
     pub(super) fn save_votes(&self, votes: Votes) {
-        let view = self.view();
-        if view.may_restart_without_votes() {
-            self.remove_files();
-        } else if let Some(files) = &self.0.files {
+        if let Some(files) = &self.0.files {
             // With these votes and an earlier roster, the next process would vote in an epoch that has ended.
             self.flush();
-            files.write_votes(view.own.memory, votes);
+            files.write_votes(self.view().own.memory, votes);
         }
     }
 
@@ -296,16 +293,14 @@ impl Voter {
     fn observe(&self, observation: &Observation, view: &View) -> Gossip {
         let mut known = self.0.members.lock();
         known.retain(|id, _| view.peers.contains_key(&**id));
-        let (mut nodes, mut forgotten) = (Vec::new(), observation.forgotten.clone());
-        for (member, can_vote) in &observation.members {
+        let mut nodes = Vec::new();
+        for member in &observation.members {
             known.insert(Arc::clone(&member.id), member.clone());
             if *member.id == view.id {
                 if member.state != MemberState::Joining {
                     self.enter(Phase::Running);
                 }
-            } else if member.role == Role::Distributor
-                || member.role.generates() && member.can_be_home
-            {
+            } else if member.role == Role::Distributor || member.role.generates() {
                 nodes.push(Sighting {
                     node: Identity {
                         id: member.id.to_string(),
@@ -316,16 +311,12 @@ impl Voter {
                     },
                     is_alive: member.is_alive,
                     is_leaving: member.state == MemberState::Leaving,
-                    can_vote: *can_vote,
                 });
-            } else if member.is_alive && member.role.generates() {
-                // After a return to a version without homes, it runs but will never vote.
-                forgotten.insert(member.id.to_string(), member.incarnation);
             }
         }
         Gossip {
             nodes,
-            forgotten,
+            forgotten: observation.forgotten.clone(),
             ..Gossip::default()
         }
     }

@@ -100,8 +100,7 @@ pub(super) fn read_answer(answer: HomeAnswer) -> Answer {
         term: answer.term,
         home: Some(answer.home).filter(|home| !home.is_empty()),
         published: answer.published.map(read_version),
-        // Protobuf cannot tell an empty list from a missing one. Versions without an ancestry send no memory
-        // either.
+        // Protobuf cannot tell an empty list from a missing one. An answer without a decision has no memory.
         ancestry: (answer.memory != 0)
             .then(|| answer.ancestry.into_iter().map(read_version).collect()),
         mark: read_state(answer.mark.unwrap_or_default()).mark,
@@ -110,14 +109,9 @@ pub(super) fn read_answer(answer: HomeAnswer) -> Answer {
     }
 }
 
-/// Returns the content of the file `home`. Earlier versions need an id for all increments, from `next_id`.
-pub(super) fn saved(
-    tenant: &TenantId,
-    source: &str,
-    mut saved: Saved,
-    next_id: impl Fn() -> (u64, u64),
-) -> SavedHome {
-    // The final state goes to the field `state`, where earlier versions look for it.
+/// Returns the content of the file `home`.
+pub(super) fn saved(tenant: &TenantId, source: &str, mut saved: Saved) -> SavedHome {
+    // The final state has a field of its own.
     let last = saved
         .tenures
         .last_mut()
@@ -127,16 +121,11 @@ pub(super) fn saved(
         shared: tenure.shared,
         written_spans: tenure.written_spans,
     });
-    let counts = saved.counts.into_iter().map(|mut counts| {
-        let is_unsent = counts.increments.id == (0, 0);
-        if is_unsent {
-            counts.increments.id = next_id();
-        }
+    let counts = saved.counts.into_iter().map(|counts| {
         let (sent_to, epoch) = counts.sent_to.unwrap_or_default();
         cluster::Increments {
             sent_to,
             epoch,
-            is_unsent,
             ..increments(source, counts.increments)
         }
     });
@@ -156,7 +145,7 @@ pub(super) fn read_saved(saved: SavedHome) -> Saved {
     });
     let mut tenures: Vec<_> = tenures.collect();
     if let Some(last) = saved.state.map(read_state) {
-        // Earlier versions saved only the final state, which destinations may have.
+        // The second 0.1.0 saves only the final state, which destinations may have.
         let mut tenure = tenures.pop().unwrap_or(Tenure {
             shared: last.mark.version.number,
             ..Tenure::default()
@@ -165,6 +154,7 @@ pub(super) fn read_saved(saved: SavedHome) -> Saved {
         tenures.push(tenure);
     }
     let counts = saved.increments.into_iter().map(|mut counts| {
+        // Releases up to 0.2.0 save an id even for increments that have none yet.
         if counts.is_unsent {
             (counts.incarnation, counts.sequence) = (0, 0);
         }
@@ -256,6 +246,7 @@ fn read_increments(counts: cluster::Increments) -> Increments {
         id: (counts.incarnation, counts.sequence),
         for_memory: counts.for_memory,
         spans: counts.spans,
+        // If they set `original_registry`, the third 0.1.0 and 0.2.0 put fewer buckets in `registry`.
         body: counts_body(
             if counts.original_registry.is_empty() {
                 counts.registry

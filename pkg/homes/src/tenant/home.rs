@@ -295,9 +295,7 @@ impl Step<'_> {
             && at <= now
         {
             // The mark alone is enough to write. It keeps the next home from continuing an older copy.
-            let gives_up = round.failures >= 2
-                && now >= round.started + 2 * COPY_TIMEOUT
-                && !view.needs_copy_to_write();
+            let gives_up = round.failures >= 2 && now >= round.started + 2 * COPY_TIMEOUT;
             round.copy = match holders(view, self.order).cycle().nth(round.failures) {
                 Some((to, _)) if !gives_up => {
                     home.holders.insert(to.clone());
@@ -365,7 +363,7 @@ impl Step<'_> {
                 >= holders(self.view, self.order)
                     .take(self.order.len().max(2))
                     .count();
-            round.copy = match is_last && !self.view.needs_copy_to_write() {
+            round.copy = match is_last {
                 true => Copying::Failed,
                 false => Copying::DueAt(self.now + RETRY_PAUSE / 2),
             };

@@ -151,8 +151,7 @@ impl Step<'_> {
     /// Returns the generator that should get increments, and whether it is a relay.
     fn receiver(&self) -> Option<(NodeId, bool)> {
         let relay = self.tenant.outgoing.relay.as_ref();
-        let relay =
-            relay.filter(|id| self.view.is_usable(id) && !self.view.repeats_increments_anywhere());
+        let relay = relay.filter(|id| self.view.is_usable(id));
         match (self.usable_home(), relay) {
             (None, Some(relay)) => Some((relay.clone(), true)),
             (home, _) => Some((home.or(self.other_first())?.clone(), false)),
@@ -203,7 +202,7 @@ impl Step<'_> {
         // Increments for any home keep their id when they are repeated, because homes recognize them by it.
         if increments.id == (0, 0) {
             increments.id = (self.view.own.incarnation, self.host.next_number());
-            increments.for_memory = self.view.memory_for_increments(&to);
+            increments.for_memory = self.view.peers.get(&to).map_or(0, |peer| peer.memory);
         }
         let kind = if is_relay {
             Kind::Relay

@@ -89,7 +89,7 @@ impl Poll {
 
     /// Returns whether a quorum has accepted, and the rest of the audience has too, or is late.
     pub(super) fn is_over(&self, view: &View, patience: Duration, now: Duration) -> bool {
-        let is_late = now >= self.started + patience && !view.needs_all_answers();
+        let is_late = now >= self.started + patience;
         self.has_quorum(view) && (is_late || self.missing(view).is_empty())
     }
 }

@@ -85,7 +85,7 @@ impl Claiming {
             true => return false,
             false => self.mark.epoch,
         };
-        // Answers that name this generator do not count, so a mark without a home may be its own.
+        // A mark without a home, as in the saved votes of the third 0.1.0, may be this generator's own.
         let home = self.marked_by.as_ref().unwrap_or(&view.id);
         let awaits_state = !self.has_newest_state()
             && (view.awaits(home) || view.awaits_copy_of(home, epoch, &self.poll.accepted));
@@ -212,8 +212,7 @@ impl Step<'_> {
         if !probing.poll.is_over(view, patience, self.now) {
             return;
         }
-        let lowest = view.lowest_term_by_clock(self.host.now_ms());
-        let lowest = lowest.unwrap_or(view.epoch().saturating_mul(TERMS_PER_EPOCH));
+        let lowest = view.epoch().saturating_mul(TERMS_PER_EPOCH);
         let highest = probing.term.max(self.tenant.vote.promised);
         // Two candidates with the same term would reject each other, and try again at the same time.
         let priority = self.order.iter().rev().position(|id| *id == view.id);
@@ -266,7 +265,7 @@ impl Step<'_> {
                     .holders
                     .extend(answer.state.is_some().then(|| by.to_owned()));
                 claiming.horizon_ms = claiming.horizon_ms.max(answer.horizon_ms);
-                claiming.add(answer.mark, answer.marked_by(&self.view.id), answer.state);
+                claiming.add(answer.mark, answer.home, answer.state);
             }
         }
         self.advance_claim();

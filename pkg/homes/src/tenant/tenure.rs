@@ -147,7 +147,7 @@ impl Step<'_> {
                 continue;
             };
             let spans = last.spans.saturating_sub(base.spans);
-            if ancestry.is_none() || self.view.repeats_increments_anywhere() {
+            if ancestry.is_none() {
                 // These could count twice.
                 self.report_lost(spans);
                 continue;

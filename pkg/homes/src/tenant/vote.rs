@@ -176,8 +176,7 @@ impl Step<'_> {
             return self.reply(Outcome::Occupied);
         }
         let answer = self.answer_mark(sender, state.mark);
-        let is_final = state.mark.may_be_final() && !self.tenant.is_home();
-        if answer.outcome == Outcome::Accepted || is_final {
+        if answer.outcome == Outcome::Accepted {
             self.forget_copy_before(state.mark.version);
             let incarnation = self.view.peers.get(sender).map(|peer| peer.incarnation);
             // A delayed call must not replace a newer copy.

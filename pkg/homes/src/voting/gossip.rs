@@ -24,7 +24,7 @@ pub struct Identity {
 /// The ring as a node sees it, and the node's own progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gossip {
-    /// The other distributors, and generators that can be homes.
+    /// The other distributors and generators.
     pub nodes: Vec<Sighting>,
     /// The nodes that an operator has declared dead, each with the last incarnation that this applies to.
     pub forgotten: BTreeMap<NodeId, u64>,
@@ -47,8 +47,6 @@ pub struct Sighting {
     pub is_alive: bool,
     /// Whether it is about to stop.
     pub is_leaving: bool,
-    /// Whether its version has a roster.
-    pub can_vote: bool,
 }
 
 /// A phase in the life of a process.

@@ -63,12 +63,9 @@ pub(super) struct Status {
     /// Whether it stops for good, and so gives up its seat even without a successor.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(super) is_retiring: bool,
-    /// Whether its version limits the number of voters. Version 0.1.0 gives each generator a seat.
+    /// Set from 0.2.0 on. Without it, 0.2.0 would give each generator a seat.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(super) limits_voters: bool,
-    /// Whether it reaches a generator that does not limit them.
-    #[serde(default, skip_serializing_if = "Not::not")]
-    pub(super) reaches_earlier_version: bool,
     /// The ids and incarnations of the generators that answer it.
     pub(super) hears: Arc<BTreeMap<NodeId, u64>>,
     /// The ids of the generators in `hears` that also get its answers, sorted.
@@ -108,6 +105,12 @@ impl Heartbeat {
     /// Returns whether it asks for a vote. That must be on disk before the answer leaves.
     pub fn has_motion(&self) -> bool {
         self.motion.is_some()
+    }
+
+    /// Returns whether its sender runs 0.1.0. Such a node must get no answer, or it could change the roster.
+    pub fn is_from_unsupported_release(&self) -> bool {
+        // A node sends brief heartbeats only after an answer.
+        !self.is_brief && !self.status.limits_voters
     }
 
     /// Returns the timeout of its call.

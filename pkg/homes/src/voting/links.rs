@@ -92,7 +92,7 @@ impl Voting {
     /// Keeps a link to each generator in the ring, to each voter, and to each generator that still answers.
     pub(super) fn update_links(&mut self) {
         let seen = self.gossip.nodes.iter();
-        let seen = seen.filter(|seen| seen.node.is_generator && seen.can_vote);
+        let seen = seen.filter(|seen| seen.node.is_generator);
         let alive = seen.clone().filter(|seen| seen.is_alive);
         let alive: BTreeSet<_> = alive.map(|seen| &seen.node.id).collect();
         let voters = self.stored.voters().map(|(id, _)| id);

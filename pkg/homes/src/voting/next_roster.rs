@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::seats::{self, Candidate, Standing};
 use super::{Phase, Status, Voting};
-use crate::earlier_versions;
 use crate::limits::{EPOCH_DURATION, PATIENCE, SEAT_TIME, SETTLING, SILENCE, VOTER_ABSENCE};
 use crate::roster::{Epoch, NodeId, Roster, Voters, compare_with_half};
 
@@ -180,8 +179,7 @@ impl Voting {
             has_seat: seated.contains_key(id),
             standing: standing(id),
         });
-        let seats = earlier_versions::seats(self.has_earlier_version());
-        seats::assign(&candidates.collect::<Vec<_>>(), seats)
+        seats::assign(&candidates.collect::<Vec<_>>())
     }
 
     fn zone_of(&self, id: &str) -> &str {
@@ -202,9 +200,8 @@ impl Voting {
             .nodes
             .iter()
             .filter(|_| voters.len().is_multiple_of(2));
-        let alive = nodes.filter(|seen| {
-            !seen.node.is_generator && seen.is_alive && seen.can_vote && !seen.is_leaving
-        });
+        let alive =
+            nodes.filter(|seen| !seen.node.is_generator && seen.is_alive && !seen.is_leaving);
         alive
             .map(|seen| (seen.node.id.clone(), seen.node.memory))
             .collect()

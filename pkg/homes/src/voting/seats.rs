@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::limits::MIN_VOTERS;
+use crate::limits::{MAX_VOTERS, MIN_VOTERS};
 use crate::roster::{NodeId, Voters};
 
 /// A generator that votes or could vote.
@@ -28,10 +28,10 @@ pub(super) enum Standing {
     Gone,
 }
 
-/// Returns the next voters, at most `seats` of them.
-pub(super) fn assign(candidates: &[Candidate<'_>], seats: usize) -> Voters {
+/// Returns the next voters.
+pub(super) fn assign(candidates: &[Candidate<'_>]) -> Voters {
     let mut seated: Vec<_> = candidates.iter().filter(|it| it.has_seat).collect();
-    let mut voters = spread_over_zones(candidates, seats);
+    let mut voters = spread_over_zones(candidates);
     if voters.is_empty() {
         // The whole cluster stops. Any majority of its voters can start it again.
         voters = seated;
@@ -52,7 +52,7 @@ pub(super) fn assign(candidates: &[Candidate<'_>], seats: usize) -> Voters {
 }
 
 /// Returns present generators, each from the zone with the fewest so far. A seat only moves to improve that spread.
-fn spread_over_zones<'a>(candidates: &'a [Candidate<'a>], seats: usize) -> Vec<&'a Candidate<'a>> {
+fn spread_over_zones<'a>(candidates: &'a [Candidate<'a>]) -> Vec<&'a Candidate<'a>> {
     let present = candidates
         .iter()
         .filter(|it| it.standing == Standing::Present);
@@ -66,7 +66,7 @@ fn spread_over_zones<'a>(candidates: &'a [Candidate<'a>], seats: usize) -> Vec<&
         ranked.push((*count, candidate));
     }
     ranked.sort_by_key(|(place_in_zone, _)| *place_in_zone);
-    let chosen = ranked.into_iter().take(seats);
+    let chosen = ranked.into_iter().take(MAX_VOTERS);
     chosen.map(|(_, candidate)| candidate).collect()
 }
 
@@ -77,7 +77,6 @@ mod tests {
 
     use super::Standing::{Absent, Gone, Leaving, Present};
     use super::*;
-    use crate::limits::MAX_VOTERS;
 
     #[test]
     fn seats_follow_their_rules_for_any_generators() {
@@ -96,7 +95,7 @@ mod tests {
                 standing: [Present, Present, Leaving, Absent, Gone][random.random_range(0..5)],
             });
             let mut all: Vec<_> = candidates.collect();
-            let voters = assign(&all, MAX_VOTERS);
+            let voters = assign(&all);
             let votes = |it: &Candidate<'_>| voters.contains_key(it.id);
             let count =
                 |is: &dyn Fn(&Candidate<'_>) -> bool| all.iter().filter(|it| is(it)).count();
@@ -134,11 +133,7 @@ mod tests {
             }
             all.iter_mut()
                 .for_each(|it| it.has_seat = voters.contains_key(it.id));
-            assert_eq!(
-                assign(&all, MAX_VOTERS),
-                voters,
-                "the seats move again: {case}"
-            );
+            assert_eq!(assign(&all), voters, "the seats move again: {case}");
         }
     }
 }

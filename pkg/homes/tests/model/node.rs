@@ -188,7 +188,6 @@ impl Node {
             // Waiting only delays a decision, so the search takes each one as early as it can come.
             awaited: Default::default(),
             misses_a_generator: false,
-            has_earlier_version: false,
             peers: reached
                 .filter(|node| *node != self.own)
                 .map(|node| (IDS[node].to_owned(), peer(node)))
@@ -202,7 +201,6 @@ impl Node {
             is_sealed: self.is_sealed,
             is_settled: true,
             horizon_ms: epochs.len() as i64 * EPOCH_MS + lead_ms - 1,
-            ..View::default()
         }
     }
 }

@@ -154,7 +154,6 @@ impl Cluster {
                 },
                 is_alive: node.voting.is_some() && !is_cut,
                 is_leaving: node.phase == Phase::Leaving,
-                can_vote: true,
             });
         }
         gossip

@@ -9,7 +9,6 @@ pub(crate) const API_OFF: (u16, &str) = (
     "`overrides.operator_api.enabled` is not set, or this is the HTTP API without authentication.",
 );
 pub(crate) const OPEN_PORT: (u16, &str) = (404, "This is the HTTP API without authentication.");
-pub(crate) const EARLIER_NODE: (u16, &str) = (409, "A node has a version without accounts.");
 pub(crate) const OTHER_VERSION: (u16, &str) =
     (412, "The settings have another version than `If-Match`.");
 pub(crate) const TOO_LARGE: (u16, &str) =

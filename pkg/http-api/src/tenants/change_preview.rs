@@ -54,7 +54,6 @@ pub(crate) struct NodeComparison {
     /// The surveys with the present and with the new settings, in base64.
     before: String,
     after: String,
-    /// Earlier versions report none.
     #[serde(default)]
     growing_labels: BTreeSet<String>,
 }

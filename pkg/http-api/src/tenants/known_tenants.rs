@@ -33,19 +33,10 @@ impl Tenants {
         self.guard.as_ref().map_or(0, |it| it.allowed_ms(tenant))
     }
 
-    pub(crate) fn has_account(&self, tenant: &TenantId) -> bool {
+    fn has_account(&self, tenant: &TenantId) -> bool {
         self.guard
             .as_ref()
             .is_some_and(|it| it.accounts().has(tenant))
-    }
-
-    /// Returns a node whose version knows no accounts. A dead one counts, because it can return.
-    pub(crate) fn node_without_accounts(&self) -> Option<String> {
-        let members = self.cluster.as_ref()?.ring.members();
-        let earlier = members
-            .iter()
-            .find(|it| !it.protocols.is_some_and(|versions| versions.has_accounts()))?;
-        Some(earlier.member.id.to_string())
     }
 
     pub(crate) fn is_alive(&self, node: &str) -> bool {
@@ -138,7 +129,7 @@ impl Tenants {
     }
 
     /// Returns the status that nodes have reported, or else that without spans. Plan and state are those on this
-    /// node, because nodes of earlier versions report none.
+    /// node.
     pub(super) fn complete(
         &self,
         tenant: &TenantId,

@@ -67,16 +67,14 @@ impl MergedTenant {
             self.has_series = has_series;
             return;
         };
-        // During an upgrade, generators without homes apply the limit separately, so limits are added up.
         // Distributors and helpers only know the setting.
-        let add_limits = self.has_series && has_series;
         if has_series && !self.has_series {
             sum.series.limit = other.series.limit;
             sum.label_sets.limit = other.label_sets.limit;
         }
         self.has_series |= has_series;
-        add_count_and_limit(&mut sum.series, other.series, add_limits);
-        add_count_and_limit(&mut sum.label_sets, other.label_sets, add_limits);
+        add_counts(&mut sum.series, other.series);
+        add_counts(&mut sum.label_sets, other.label_sets);
         sum.rate_over_seconds = sum.rate_over_seconds.max(other.rate_over_seconds);
         sum.values_per_label_limit = sum.values_per_label_limit.max(other.values_per_label_limit);
         sum.overflowed_spans += other.overflowed_spans;
@@ -111,16 +109,9 @@ impl MergedTenant {
     }
 }
 
-fn add_count_and_limit(sum: &mut CountAndLimit, other: CountAndLimit, add_limits: bool) {
+fn add_counts(sum: &mut CountAndLimit, other: CountAndLimit) {
     sum.active += other.active;
     sum.demand += other.demand;
-    if add_limits {
-        // 0 means no limit. If one node has none, the cluster has none.
-        sum.limit = match (sum.limit, other.limit) {
-            (0, _) | (_, 0) => 0,
-            (sum, other) => sum.saturating_add(other),
-        };
-    }
 }
 
 /// Adds up totals, and rates for a period of `seconds`.
@@ -257,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn adds_series_and_limits_of_generators_and_discards_of_distributors() {
+    fn adds_series_of_generators_and_discards_of_distributors() {
         let distributor = NodeTenantStatus {
             status: TenantResponse {
                 tenant: "acme".to_owned(),
@@ -285,7 +276,7 @@ mod tests {
         let status = sum.finish();
         let want = CountAndLimit {
             active: 12,
-            limit: 200,
+            limit: 100,
             demand: 14,
         };
         assert_eq!(status.series, want);
@@ -323,16 +314,5 @@ mod tests {
             (status.spans.per_second, status.rate_over_seconds),
             (100.0, 50.0)
         );
-    }
-
-    #[test]
-    fn one_unlimited_node_makes_the_sum_unlimited() {
-        let mut unlimited = generator(5, 0.0);
-        unlimited.status.series.limit = 0;
-        let mut sum = MergedTenant::default();
-        sum.add(&"a".into(), generator(5, 0.0));
-        sum.add(&"b".into(), unlimited);
-        sum.add(&"c".into(), generator(5, 0.0));
-        assert_eq!(sum.finish().series.limit, 0);
     }
 }

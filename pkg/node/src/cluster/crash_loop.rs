@@ -37,7 +37,7 @@ impl Starts {
         Some(Self {
             count: numbers.next()??,
             last_ms: numbers.next()??,
-            // Earlier versions do not write it.
+            // Version 0.1.0 does not write it.
             longest_ms: numbers.next().unwrap_or(Some(0))?,
         })
     }

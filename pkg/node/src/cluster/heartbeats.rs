@@ -15,14 +15,13 @@ use homes::limits::CALL_TIMEOUT;
 use http::HeaderMap;
 use node_client::Purpose;
 use placement::{Member, MemberState};
-use ring::{MemberStatus, ProtocolVersions};
+use ring::{Isolation, MemberStatus};
 use server::NodeAuthentication;
 use telemetry::LogThrottle;
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tonic::{Code, Status};
 
-use super::home_calls::EXCHANGE;
 use super::node_connections::{NodeConnections, failure};
 use super::thread_pool::ThreadPool;
 use super::{Cluster, SILENT_ROUNDS, WAITING_WARNING_DELAY};
@@ -52,6 +51,11 @@ impl Cluster {
                 return Ok(message);
             }
             let heartbeat: Heartbeat = read(&message)?;
+            if heartbeat.is_from_unsupported_release() {
+                return Err(Status::failed_precondition(
+                    "this cluster accepts no nodes of 0.1.0",
+                ));
+            }
             let has_motion = heartbeat.has_motion();
             let answer = move || write(&voter.answer(heartbeat, Instant::now()));
             if !has_motion {
@@ -75,7 +79,9 @@ impl Cluster {
                 _ = ticks.tick() => {
                     self.voter.throttle().note_tick(Instant::now());
                     self.ring.set_short_of_cpu(self.voter.throttle().is_on());
-                    Some(self.voter.tick(&self.observe(), Instant::now()))
+                    // Beside an old cluster this generator seems to be alone, and would store a roster of its own.
+                    let may_vote = self.ring.isolation() != Some(Isolation::OldCluster);
+                    may_vote.then(|| self.voter.tick(&self.observe(), Instant::now()))
                 }
                 Some(due) = calls.next() => due,
             };
@@ -128,10 +134,7 @@ impl Cluster {
     fn observe(&self) -> Observation {
         let members = self.ring.members();
         Observation {
-            members: members
-                .iter()
-                .map(|status| (status.member.clone(), can_vote(status)))
-                .collect(),
+            members: members.iter().map(|status| status.member.clone()).collect(),
             forgotten: self.ring.forgotten().as_ref().clone(),
         }
     }
@@ -162,26 +165,16 @@ impl Cluster {
         let is_heard =
             |status: &MemberStatus| status.heartbeat_age < self.gossip_interval * SILENT_ROUNDS;
         let active = members.iter().filter(|status| {
-            !status.is_self
-                && is_heard(status)
-                && (can_vote(status) || status.member.can_be_home && status.member.role.generates())
-                && status.member.state == MemberState::Active
+            !status.is_self && is_heard(status) && status.member.state == MemberState::Active
         });
         let mut calls = FuturesUnordered::new();
         for status in active {
-            let (node, path) = (
-                &status.member,
-                if can_vote(status) {
-                    HEARTBEAT
-                } else {
-                    EXCHANGE
-                },
-            );
+            let node = &status.member;
             let client = &self.node_client;
             let connection = client.connection(node.address, &node.zone, Purpose::Heartbeats);
             calls.push(async move {
                 let headers = HeaderMap::new();
-                let call = connection.unary(path, &headers, &[], CALL_TIMEOUT, 0);
+                let call = connection.unary(HEARTBEAT, &headers, &[], CALL_TIMEOUT, 0);
                 (node, call.await)
             });
         }
@@ -189,10 +182,6 @@ impl Cluster {
         while let Some((node, result)) = calls.next().await {
             // One answer is enough, so a success returns `None`.
             let status = Status::from(result.err()?);
-            // An earlier version has accepted the credentials, and found no receiver in the empty message.
-            if status.code() == Code::NotFound {
-                return None;
-            }
             // A cluster works without calls to distributors, so a firewall may block them.
             if node.role.generates()
                 || matches!(
@@ -211,8 +200,4 @@ impl Cluster {
 
 fn motion_threads() -> ThreadPool {
     ThreadPool::new("voter-motions", MAX_THREADS)
-}
-
-fn can_vote(status: &MemberStatus) -> bool {
-    status.protocols.is_some_and(ProtocolVersions::has_roster)
 }

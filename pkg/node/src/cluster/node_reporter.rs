@@ -69,10 +69,7 @@ impl NodeReporter {
         (report.cut_off, report.voters) = (voter.cut_off(), voter.voters());
         self.reach = (report.has_quorum, report.cut_off.clone());
         report.unreachable_brokers = self.cluster.ring.unreachable_brokers();
-        // Earlier versions know only this field, and take over the partitions of a node without it.
-        let needed = [streams::ALL_BROKERS, streams::COORDINATOR];
-        let is_cut_off = (needed.iter()).any(|id| report.unreachable_brokers.contains(id));
-        report.reads_kafka = self.reads_kafka && !is_cut_off;
+        report.reads_kafka = self.reads_kafka;
         self.cluster.ring.set_report(&report);
     }
 

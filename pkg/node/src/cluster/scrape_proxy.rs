@@ -116,9 +116,8 @@ impl ScrapeProxy {
     fn generators(&self, request: &Parts) -> Vec<Member> {
         let placement = self.cluster.ring.view().placement();
         let mut generators = placement.members().to_vec();
-        generators.retain(|it| {
-            it.role.generates() && it.can_be_home && it.is_alive && it.state != MemberState::Joining
-        });
+        generators
+            .retain(|it| it.role.generates() && it.is_alive && it.state != MemberState::Joining);
         // Any generator can reject a request without a valid tenant.
         if let Ok(Some(tenant)) = self.tenancy.named(&request.uri, &request.headers) {
             let (ring, config) = (self.cluster.ring.view(), self.overrides.for_tenant(&tenant));
@@ -199,7 +198,7 @@ async fn admit_node(
     if let Some(address) = scraper {
         parts.extensions.insert(PeerAddress(address));
     }
-    // Earlier versions name their gRPC library here. A scraper must look the same through every node.
+    // A scraper must look the same through every node.
     parts.headers.remove(USER_AGENT);
     next.run(Request::from_parts(parts, body)).await
 }

@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(read.await.unwrap_err().code(), Code::ResourceExhausted);
     }
 
-    /// Earlier versions have the unary client and server.
+    /// The unary client and server of tonic are the reference.
     #[tokio::test]
     async fn transfers_need_the_token_and_work_with_unary_peers() {
         let guarded = NodeAuthenticationConfig {
@@ -244,7 +244,7 @@ mod tests {
             for (node, path) in [(&to_new, "/t/New"), (&to_old, "/t/Old")] {
                 assert!(node.transfer(path, &pieces, PATIENCE).await.unwrap() == sent);
             }
-            // This connection has learned to send what an earlier version sends.
+            // This connection has learned to send what 0.2.0 sends.
             let headers = HeaderMap::new();
             let response = to_old.unary("/t/New", &headers, &pieces, PATIENCE, size);
             assert!(response.await.unwrap() == sent);

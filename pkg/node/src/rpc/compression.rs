@@ -1,4 +1,4 @@
-//! Snappy compression of responses, for callers that ask for it. Earlier versions neither ask nor compress.
+//! Snappy compression of responses, for callers that ask for it.
 
 use bytes::Bytes;
 use http::HeaderMap;

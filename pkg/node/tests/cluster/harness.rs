@@ -241,7 +241,6 @@ impl Node {
             token_seed: u64::from_le_bytes(self.id.repeat(3).as_bytes()[..8].try_into().unwrap()),
             tokens: 512,
             version: "".into(),
-            can_be_home: true,
             is_alive: true,
         }
     }

@@ -289,7 +289,6 @@ impl Node {
             token_seed: self.token_seed,
             tokens,
             version: "".into(),
-            can_be_home: true,
             is_alive: true,
         };
         let news = NodeInfo {

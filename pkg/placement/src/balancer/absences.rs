@@ -71,5 +71,5 @@ pub(super) fn has_expired(
 
 fn active<'a>(placement: &'a Placement, id: &str) -> Option<&'a Member> {
     let member = placement.member(placement.index_of(id)?);
-    member.filter(|it| it.owns_tokens() && it.can_be_home)
+    member.filter(|it| it.owns_tokens())
 }

@@ -161,7 +161,7 @@ fn with_planned_moves<'a>(
             .count()
             < LARGE_TENANTS * 3 / 4
     };
-    // Earlier versions report no memory, and their load has another unit.
+    // Distributors report no memory, and neither does a generator before its first report.
     let targets = others
         .iter()
         .filter(|(_, it)| it.memory_bytes > 0 && has_room(it));

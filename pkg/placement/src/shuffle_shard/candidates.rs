@@ -11,22 +11,13 @@ use crate::member::Member;
 use crate::placement::MemberIndex;
 use crate::tokens::TOKENS;
 
-/// The order of the generators within a round. All nodes must use the same one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Ranking {
-    /// By their own ranks, so each generator is the home of equally many tenants.
-    #[default]
-    ByGenerator,
-    /// By the ranks of their zones, so each zone is. Versions up to 0.1.0 know only this one.
-    ByZone,
-}
-
 /// The members that own tokens, by zone.
 #[derive(Debug, Default)]
 pub(crate) struct Candidates {
     /// Sorted by zone.
     all: Vec<Candidate>,
-    zones: Vec<Zone>,
+    /// The range of each zone in `all`.
+    zones: Vec<Range<usize>>,
     /// The number of all members, also of those without tokens.
     members: usize,
 }
@@ -47,15 +38,6 @@ pub(crate) struct Preference {
     pub(crate) tenant: u64,
     /// The member that comes first, whatever its rank is.
     pub(crate) first: Option<MemberIndex>,
-    pub(crate) ranking: Ranking,
-}
-
-#[derive(Debug)]
-struct Zone {
-    /// The hash of the zone's name.
-    name: u64,
-    /// The range of its members in `all`.
-    members: Range<usize>,
 }
 
 /// The chosen members.
@@ -116,11 +98,7 @@ impl Candidates {
         let mut start = 0;
         for zone in owners.chunk_by(|(_, a), (_, b)| a.zone == b.zone) {
             let end = start + zone.len();
-            let name = zone.first().map_or("", |(_, member)| &member.zone);
-            zones.push(Zone {
-                name: xxh3_64(name.as_bytes()),
-                members: start..end,
-            });
+            zones.push(start..end);
             start = end;
         }
         let all = owners.into_iter().map(|(index, member)| Candidate {
@@ -192,14 +170,10 @@ impl Candidates {
         let rank = |hash: u64| xxh3_64_with_seed(&hash.to_le_bytes(), preference.tenant);
         let mut ranked = Vec::with_capacity(self.all.len());
         for zone in &self.zones {
-            let zone_rank = match preference.ranking {
-                Ranking::ByGenerator => 0,
-                Ranking::ByZone => rank(zone.name),
-            };
             let start = ranked.len();
-            let members = self.all.get(zone.members.clone()).unwrap_or_default();
+            let members = self.all.get(zone.clone()).unwrap_or_default();
             let left = members.iter().filter(|one| !without.contains(&one.index));
-            ranked.extend(left.map(|one| (0, (zone_rank, rank(one.id), one.index), one)));
+            ranked.extend(left.map(|one| (0, (rank(one.id), one.index), one)));
             let own = ranked.get_mut(start..).unwrap_or_default();
             own.sort_unstable_by_key(|(_, rank, _)| *rank);
             let mut full = 0;

@@ -60,7 +60,7 @@ proptest! {
         }
     }
 
-    /// forall clusters: the home is the one that version 0.1.0 chooses without zones, also while a generator joins.
+    /// forall clusters: the home is the same as without zones, also while a generator joins.
     /// The copy goes to the best generator of another zone.
     #[test]
     fn zones_decide_the_copy_but_not_the_home(
@@ -71,32 +71,13 @@ proptest! {
         for member in &mut members {
             member.zone = "".into();
         }
-        let plain = Placement::new(members).with_ranking(Ranking::ByZone);
+        let plain = Placement::new(members);
         let (want, got) = (Shard::new(Arc::new(plain), &tenant(number), 1).homes(), shard.homes());
         prop_assert_eq!(got[0], want[0]);
         prop_assert!(shard.members().any(|it| it == got[0]));
         let zone = |index| &shard.placement.member(index).unwrap().zone;
         let copy = want.iter().find(|it| zone(**it) != zone(want[0]));
         prop_assert!(joined < TOKENS || got[1] == *copy.unwrap_or(&want[1]));
-    }
-
-    /// forall clusters: the order by zone is that of version 0.1.0, in which the zones take turns.
-    #[test]
-    fn order_by_zone_is_that_of_earlier_versions(members in generators(1..=12), number in 0_usize..999) {
-        let hash = |text: &str| xxh3_64(text.as_bytes());
-        let seed = hash(tenant(number).as_str());
-        let rank = |text| xxhash_rust::xxh3::xxh3_64_with_seed(&hash(text).to_le_bytes(), seed);
-        let mut zones = BTreeMap::<u64, BTreeMap<u64, &str>>::new();
-        for member in &members {
-            zones.entry(rank(&member.zone)).or_default().insert(rank(&member.id), &member.id);
-        }
-        let mut want = Vec::new();
-        while want.len() < members.len() {
-            want.extend(zones.values_mut().filter_map(BTreeMap::pop_first).map(|it| it.1));
-        }
-        let placement = Placement::new(members.clone()).with_ranking(Ranking::ByZone);
-        let shard = Shard::new(Arc::new(placement), &tenant(number), 1);
-        prop_assert_eq!(homes(&shard), want);
     }
 
     /// forall clusters and sizes: as many as asked for, zones equally as far as they can.
@@ -196,18 +177,6 @@ fn settings_take_precedence_over_the_assignment() {
 }
 
 #[test]
-fn generators_of_earlier_versions_get_spans_but_are_no_homes() {
-    let mut members = in_three_zones(0..3);
-    members[0].can_be_home = false;
-    members[2].can_be_home = false;
-    let shard = with_settings(&Placement::new(members), None, "");
-    assert_eq!(
-        (shard.members().count(), homes(&shard)),
-        (3, vec!["generator-1"])
-    );
-}
-
-#[test]
 fn joiner_gets_whole_tenants_in_proportion_to_its_tokens() {
     let tenants_at = |tokens| -> BTreeSet<usize> {
         let mut members: Vec<Member> = (0..4).map(generator).collect();
@@ -297,40 +266,28 @@ fn generators_without_tokens_yet_are_not_chosen() {
     }
 }
 
-/// Nodes of every version that knows the ranking choose so.
+/// Nodes of every version choose so.
 #[test]
 fn choice_never_changes() {
-    let chosen = |ranking| {
-        [1, 2].map(|number| {
-            let placement = Placement::new(in_three_zones(0..64)).with_ranking(ranking);
-            let shard = Shard::new(Arc::new(placement), &tenant(number), 4);
-            shard.members().map(|index| index.0).collect::<Vec<u16>>()
-        })
-    };
-    assert_eq!(chosen(Ranking::ByZone), [[14, 24, 58, 22], [4, 44, 22, 39]]);
-    assert_eq!(
-        chosen(Ranking::ByGenerator),
-        [[14, 58, 22, 39], [4, 44, 61, 22]]
-    );
+    let placement = Arc::new(Placement::new(in_three_zones(0..64)));
+    let chosen = [1, 2].map(|number| {
+        let shard = Shard::new(placement.clone(), &tenant(number), 4);
+        shard.members().map(|index| index.0).collect::<Vec<u16>>()
+    });
+    assert_eq!(chosen, [[14, 58, 22, 39], [4, 44, 61, 22]]);
 }
 
 #[test]
 fn only_generator_of_a_zone_has_no_more_homes_than_others() {
     let members = [in_three_zones(0..5), in_three_zones(5..7)].concat();
-    let busiest = |ranking| {
-        let placement = Arc::new(Placement::new(members.clone()).with_ranking(ranking));
-        let mut homes = [0; 7];
-        for number in 0..600 {
-            let tenant = TenantId::parse(&format!("tenant-{number:05}")).unwrap();
-            homes[usize::from(Shard::new(placement.clone(), &tenant, 1).homes()[0].0)] += 1;
-        }
-        homes.into_iter().max().unwrap()
-    };
+    let placement = Arc::new(Placement::new(members));
+    let mut homes = [0; 7];
+    for number in 0..600 {
+        let tenant = TenantId::parse(&format!("tenant-{number:05}")).unwrap();
+        homes[usize::from(Shard::new(placement.clone(), &tenant, 1).homes()[0].0)] += 1;
+    }
     // The average is 86.
-    assert_eq!(
-        [Ranking::ByZone, Ranking::ByGenerator].map(busiest),
-        [184, 98]
-    );
+    assert_eq!(homes.into_iter().max(), Some(98));
 }
 
 #[test]

@@ -18,7 +18,7 @@ pub(crate) const DEFAULT_TAG_VALUES: usize = 10_000;
 /// Asks for the names of attributes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TagNamesQuestion {
-    /// Selects spans. Empty for all. Nodes of earlier versions neither send nor read it.
+    /// Selects spans. Empty for all.
     #[serde(default)]
     pub query: String,
     pub times: Times,
@@ -29,7 +29,7 @@ pub struct TagNamesQuestion {
 pub struct TagValuesQuestion {
     /// The attribute or intrinsic, as in a query.
     pub attribute: String,
-    /// The most values, if that is above the default. Nodes of earlier versions neither send nor read it.
+    /// The most values, if that is above the default.
     #[serde(default)]
     pub limit: usize,
     /// Selects spans. Empty for all.

@@ -16,7 +16,7 @@ use crate::questions::{MetricsQuestion, Question, Times};
 /// The time before a trace's first remaining span in which a gap can have more of its spans, in nanoseconds.
 const TRACE_MARGIN_NS: u64 = 60_000_000_000;
 
-/// The losses in the time range of a question. Nodes of earlier versions send none; the default leaves out no steps.
+/// The losses in the time range of a question. The default leaves out no steps.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Coverage {
     losses: Vec<Loss>,

@@ -19,7 +19,7 @@ const SERVICE_OVERFLOW: u8 = 2;
 /// Marks an overflow slot without histograms. Once they have ended, they are saved as empty, so that a version
 /// of spanmill that does not know this flag does not report all their observations at once.
 const NO_HISTOGRAMS: u8 = 4;
-/// Marks a slot whose status label says "failure". Versions that do not know this flag ignore it.
+/// Marks a slot whose status label says "failure". Version 0.1.0 ignores it.
 const FAILURE: u8 = 8;
 
 const COLLECTED: u8 = 1;

@@ -257,7 +257,7 @@ impl Table {
     }
 
     /// Returns the class for the labels of an overflow series. They are in excess if the schema does not lead
-    /// to them, as those of versions that did not keep the status.
+    /// to them, as those of the first and second 0.1.0, which lack the status.
     fn class_of(&self, labels: LabelSet<'_>, has_failures: bool) -> Class {
         let rule = &self.schema.overflow;
         let is_name = |name: &str| rule.services.iter().chain(&rule.kind).any(|it| it == name);

@@ -49,7 +49,7 @@ pub(crate) fn exported_position(directory: &Path) -> Option<u64> {
     fields.u64().ok()
 }
 
-/// Saves the position up to which samples of a generation of the spool have been exported, as versions without homes do.
+/// Saves the position up to which samples of a generation of the spool have been exported, as the first 0.1.0 does.
 #[cfg(test)]
 pub(crate) fn write_exported_position(directory: &Path, generation: u64, position: u64) {
     let payload = [generation, position].map(u64::to_le_bytes).concat();

@@ -22,7 +22,9 @@ const STATE: &str = "1.state";
 /// Its availability zone.
 const ZONE: &str = "1.zone";
 /// The address and port of its internal gRPC.
-const GRPC: &str = "1.grpc";
+pub(super) const GRPC: &str = "1.grpc";
+/// The same, until the node has passed the [version gate](super::version_gate).
+pub(super) const CANDIDATE: &str = "1.candidate";
 /// The seed of its tokens: 16 hexadecimal digits.
 const TOKEN_SEED: &str = "1.token_seed";
 /// The number of its tokens for which it accepts spans.
@@ -44,7 +46,7 @@ const CHANGES: &str = "1.changes";
 /// The tenants of which it has data. Optional. Keys are published in alphabetical order, so a node that sees
 /// [`LEFT`] also has the last value of this key.
 const DATA: &str = "1.data";
-/// Its [`NodeReport`](placement::NodeReport) as JSON. Only versions that can be the home of tenants have this key.
+/// Its [`NodeReport`](placement::NodeReport) as JSON.
 const REPORT: &str = "1.report";
 /// Present if the node has left for good, after copying its spans to object storage.
 const REMOVED: &str = "1.removed";
@@ -113,7 +115,7 @@ impl AdvertisedState {
         if !self.announcement.is_empty() {
             keys.insert(DATA, self.announcement.to_string());
         }
-        if member.can_be_home {
+        if !self.report.is_empty() {
             keys.insert(REPORT, self.report.to_string());
         }
         keys.extend(self.is_removed.then(|| (REMOVED, "true".to_owned())));
@@ -129,7 +131,7 @@ impl AdvertisedState {
         id: &IncarnationId,
         key: impl Fn(&str) -> Option<&'a str>,
     ) -> Option<Self> {
-        let address: SocketAddr = key(GRPC)?.parse().ok()?;
+        let address: SocketAddr = key(GRPC).or_else(|| key(CANDIDATE))?.parse().ok()?;
         let role = key(ROLE)?.parse().unwrap_or(Role::Unknown);
         let state = key(STATE)?;
         let text = |name| Arc::from(key(name).unwrap_or_default());
@@ -152,7 +154,6 @@ impl AdvertisedState {
                 token_seed: seed.unwrap_or_default(),
                 tokens: tokens.min(TOKENS),
                 version: text(VERSION),
-                can_be_home: key(REPORT).is_some(),
                 is_alive: false,
             },
             load: if thousandths.is_finite() {
@@ -197,12 +198,11 @@ mod tests {
                 token_seed: 0xabc,
                 tokens: 512,
                 version: "0.1.0".into(),
-                can_be_home: false,
                 is_alive: false,
             },
             load: 0.25,
             cluster_seed: "0badcafe".to_owned(),
-            protocols: ProtocolVersions::new(1, 1),
+            protocols: Some(ProtocolVersions::OURS),
             cluster_id: None,
             settings_digest: None,
             change_notice: "".into(),
@@ -218,11 +218,15 @@ mod tests {
     fn keys_and_values_are_those_of_their_version() {
         let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "gossip-keys");
         let mut written = String::new();
-        for (key, value) in advertised().to_keys() {
+        let mut released = advertised();
+        released.protocols = ProtocolVersions::new(1, 1);
+        for (key, value) in released.to_keys() {
             assert!(key.starts_with("1."), "{key}");
             written += &format!("{key}={value}\n");
         }
         format.check(1, written.as_bytes()).unwrap();
+        // The fixture is from 0.1.0, which has no protocol in common with this release.
+        released.member.state = MemberState::Unknown;
         for (version, kept) in format.kept().unwrap() {
             let kept = String::from_utf8(kept).unwrap();
             let keys: BTreeMap<_, _> = kept
@@ -230,7 +234,7 @@ mod tests {
                 .filter_map(|line| line.split_once('='))
                 .collect();
             let read = AdvertisedState::read(&id(), |key| keys.get(key).copied());
-            assert_eq!(read, Some(advertised()), "{version}");
+            assert_eq!(read.as_ref(), Some(&released), "{version}");
         }
     }
 
@@ -238,8 +242,8 @@ mod tests {
     fn node_without_a_common_protocol_version_gets_no_traffic() {
         for (protocols, want) in [
             (None, None),
-            (Some("1-1"), Some(MemberState::ReadOnly)),
-            (Some("1-2"), Some(MemberState::ReadOnly)),
+            (Some("1-2"), Some(MemberState::Unknown)),
+            (Some("1-3"), Some(MemberState::ReadOnly)),
             (Some("2-99"), Some(MemberState::ReadOnly)),
             (Some("98-99"), Some(MemberState::Unknown)),
             (Some("later"), Some(MemberState::Unknown)),
@@ -259,7 +263,6 @@ mod tests {
             advertised.has_left = has_left;
             advertised.cluster_id = Some(ClusterId(1));
             advertised.settings_digest = Some(2);
-            advertised.member.can_be_home = true;
             advertised.report = "{}".into();
             let keys = advertised.to_keys();
             if has_left {

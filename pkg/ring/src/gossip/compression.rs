@@ -10,8 +10,9 @@ use std::net::SocketAddr;
 use snap::raw::{Decoder, Encoder, decompress_len};
 
 use super::frame::FrameError;
-use super::peer_splits::MAX_PEERS;
 
+/// The maximum number of remembered peers.
+const MAX_PEERS: usize = 4_096;
 /// The first byte of a compressed body. chitchat's messages begin with 0x53.
 const MARKER: u8 = 1;
 /// The longest decompressed body in bytes: chitchat's longest message, and room for the trailer.
@@ -41,7 +42,7 @@ impl Compression {
         is_syn: bool,
     ) -> Option<Vec<u8>> {
         let accepts = match is_syn {
-            // The response confirms it. Without one, an earlier version may have the address now.
+            // The response confirms it. Without one, a node of 0.2.0 may have the address now.
             true => self.0.remove(&to),
             false => self.0.contains(&to),
         };

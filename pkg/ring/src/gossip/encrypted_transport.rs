@@ -18,9 +18,8 @@ use telemetry::LogThrottle;
 
 use super::compression::{Compression, decompress};
 use super::datagram_socket::DatagramSocket;
-use super::frame::{FrameDecoder, FrameEncoder, FrameError, GossipKeys, Split, session_and_time};
+use super::frame::{FrameDecoder, FrameEncoder, FrameError, GossipKeys, session_and_time};
 use super::load_shedding::LoadShedding;
-use super::peer_splits::PeerSplits;
 use super::trailer::Trailer;
 use crate::cluster_id::Admission;
 use crate::ring::Shared;
@@ -53,7 +52,6 @@ struct EncryptedSocket {
     /// Authenticates datagrams whose time differs too much. It is separate, so that replayed
     /// datagrams cannot evict sessions from `decoder`.
     stale_decoder: FrameDecoder,
-    splits: PeerSplits,
     compression: Compression,
     outgoing: LoadShedding,
     incoming: LoadShedding,
@@ -76,7 +74,6 @@ impl Transport for EncryptedTransport {
             stale_decoder: FrameDecoder::new(self.keys.clone()),
             shared: self.shared.clone(),
             session: self.session,
-            splits: PeerSplits::default(),
             compression: Compression::default(),
             outgoing: LoadShedding::new(self.round),
             incoming: LoadShedding::new(self.round),
@@ -155,22 +152,20 @@ impl EncryptedSocket {
         let trailer = Trailer {
             cluster: self.shared.peers.lock().cluster_id(),
             time_ms: self.shared.clock.unix_millis(),
-            split: Split::ManyParts,
+            accepts_many_parts: true,
             accepts_compression: true,
         };
         trailer.append_to(&mut message);
-        // The next process at the address of a node that has stopped may have an earlier version.
+        // The next process at the address of a node that has stopped may run 0.2.0.
         if self.shared.has_live_member_at(to)
             && let Some(compressed) = self.compression.compress(to, &message, is_syn)
         {
             message = compressed;
         }
-        for split in self.splits.choose(to, message.len(), is_syn) {
-            for datagram in self.encoder.encode(&message, *split, header_ms)? {
-                match self.socket.send_to(&datagram, to).await {
-                    Ok(bytes) => self.shared.metrics.sent(bytes),
-                    Err(error) => tracing::debug!(%to, %error, "cannot send gossip"),
-                }
+        for datagram in self.encoder.encode(&message, header_ms)? {
+            match self.socket.send_to(&datagram, to).await {
+                Ok(bytes) => self.shared.metrics.sent(bytes),
+                Err(error) => tracing::debug!(%to, %error, "cannot send gossip"),
             }
         }
         Ok(())
@@ -199,8 +194,6 @@ impl EncryptedSocket {
             return Ok(None);
         };
         let (message, trailer) = parse(&bytes)?;
-        let split = trailer.map_or(Split::FewParts, |trailer| trailer.split);
-        self.splits.record(from, split);
         let accepts_compression = trailer.is_some_and(|trailer| trailer.accepts_compression);
         self.compression.record(from, accepts_compression);
         let cluster = trailer.map(|trailer| trailer.cluster);

@@ -105,6 +105,11 @@ impl FailureDetector {
         })
     }
 
+    /// Whether a node is alive, or has not been known for long enough to tell.
+    pub(crate) fn may_be_alive(&self, id: &IncarnationId, now: Instant) -> bool {
+        self.age(id, now) <= self.timeout
+    }
+
     /// Whether a node has been alive for longer than old heartbeats of a dead node are passed on.
     pub(crate) fn is_established(&self, id: &IncarnationId) -> bool {
         self.nodes.get(id).is_some_and(|heartbeat| {

@@ -37,7 +37,7 @@ const MAX_DATAGRAM: usize = 1_200;
 const MAX_BODY: usize = MAX_DATAGRAM - HEADER - TAG;
 /// The most datagrams of a message. chitchat's messages have at most 65,510 bytes, which takes 58.
 const MAX_PARTS: usize = 64;
-/// The most datagrams of a message that earlier versions accept. They may have any length.
+/// The most datagrams of a message if they are longer than that. Releases up to 0.2.0 send such datagrams.
 const FEW_PARTS: usize = 4;
 /// The largest difference between the clocks of two nodes, in milliseconds. It limits how long a
 /// recorded datagram can be replayed to a node that has restarted, and does not remember earlier
@@ -57,15 +57,6 @@ pub struct GossipKeys {
 struct GossipKey {
     id: u32,
     key: LessSafeKey,
-}
-
-/// How a message is split into datagrams. It makes a difference only for long messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Split {
-    /// Datagrams that need no IP fragments.
-    ManyParts,
-    /// At most four datagrams, for earlier versions.
-    FewParts,
 }
 
 /// Encodes messages as datagrams.
@@ -181,13 +172,6 @@ impl GossipKey {
     }
 }
 
-impl Split {
-    /// Returns whether the datagrams of a message of `length` bytes depend on the split.
-    pub(super) fn matters_for(length: usize) -> bool {
-        length > FEW_PARTS * MAX_BODY
-    }
-}
-
 impl FrameEncoder {
     /// Creates an encoder for a sender. `session` must be random.
     pub fn new(keys: GossipKeys, session: u64) -> Self {
@@ -203,21 +187,12 @@ impl FrameEncoder {
     /// # Errors
     ///
     /// [`MessageTooLong`] if it is longer than any message of chitchat.
-    pub fn encode(
-        &mut self,
-        message: &[u8],
-        split: Split,
-        now_ms: u64,
-    ) -> Result<Vec<Vec<u8>>, MessageTooLong> {
+    pub fn encode(&mut self, message: &[u8], now_ms: u64) -> Result<Vec<Vec<u8>>, MessageTooLong> {
         let length = message.len();
         if length > MAX_PARTS * MAX_BODY {
             return Err(MessageTooLong { length });
         }
-        let body_length = match split {
-            Split::ManyParts => MAX_BODY,
-            Split::FewParts => MAX_BODY.max(length.div_ceil(FEW_PARTS)),
-        };
-        let count = length.div_ceil(body_length).max(1) as u8;
+        let count = length.div_ceil(MAX_BODY).max(1) as u8;
         if self.counter > u32::MAX - MAX_PARTS as u32 {
             // A nonce may be used only once, so a new session begins before the counter overflows.
             // Another sender is as unlikely to have its number as it was for this one.
@@ -225,7 +200,7 @@ impl FrameEncoder {
             self.counter = 0;
         }
         let empty: &[u8] = &[];
-        let bodies = message.chunks(body_length);
+        let bodies = message.chunks(MAX_BODY);
         let bodies = bodies.chain(message.is_empty().then_some(empty));
         Ok((0..count)
             .zip(bodies)

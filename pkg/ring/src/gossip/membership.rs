@@ -31,7 +31,7 @@ pub struct MemberStatus {
     pub has_our_cluster_seed: bool,
     /// Its protocol versions; `None` if this version cannot read them.
     pub protocols: Option<ProtocolVersions>,
-    /// Its cluster id, final or proposed; `None` if its version has none.
+    /// Its cluster id, final or proposed; `None` until gossip has brought it.
     pub cluster_id: Option<ClusterId>,
     /// The digest of its tenants' settings, if it has published one.
     pub settings_digest: Option<u64>,
@@ -39,7 +39,7 @@ pub struct MemberStatus {
     pub change_notice: Arc<str>,
     /// The tenants of which it has data; empty if it has published no announcement.
     pub announcement: Arc<str>,
-    /// Its [`NodeReport`](placement::NodeReport) as JSON; empty if its version has none.
+    /// Its [`NodeReport`](placement::NodeReport) as JSON; empty until gossip has brought it.
     pub report: Arc<str>,
     /// Whether it is this node.
     pub is_self: bool,

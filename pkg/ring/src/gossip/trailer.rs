@@ -4,14 +4,13 @@
 //! version u8 | final u8 | cluster id u64 | time i64 | flags u8, optional | installation u64, optional
 //! ```
 //!
-//! It follows chitchat's message, so older versions of spanmill ignore it. Later versions may append
+//! It follows chitchat's message, so the first 0.1.0 ignores it. Later versions may append
 //! fields.
 
-use super::frame::Split;
 use crate::cluster_id::{ClaimedId, ClusterId};
 
 const VERSION: u8 = 1;
-/// The flag of a sender that accepts [`Split::ManyParts`].
+/// The flag of a sender that accepts more than four parts. Without it, 0.2.0 sends datagrams that need IP fragments.
 const MANY_PARTS: u8 = 1;
 /// The flag of a sender that accepts [compressed](super::compression) messages.
 const COMPRESSION: u8 = 2;
@@ -22,8 +21,7 @@ pub(super) struct Trailer {
     pub(super) cluster: ClaimedId,
     /// The sender's wall clock, in milliseconds since the Unix epoch.
     pub(super) time_ms: i64,
-    /// How to split messages to the sender.
-    pub(super) split: Split,
+    pub(super) accepts_many_parts: bool,
     pub(super) accepts_compression: bool,
 }
 
@@ -33,8 +31,8 @@ impl Trailer {
         message.extend(self.cluster.id.0.to_be_bytes());
         message.extend(self.time_ms.to_be_bytes());
         let flag = |is_set, flag| if is_set { flag } else { 0 };
-        let flags = flag(self.split == Split::ManyParts, MANY_PARTS)
-            | flag(self.accepts_compression, COMPRESSION);
+        let flags =
+            flag(self.accepts_many_parts, MANY_PARTS) | flag(self.accepts_compression, COMPRESSION);
         if let Some(installation) = self.cluster.installation {
             message.push(flags);
             message.extend(installation.0.to_be_bytes());
@@ -58,10 +56,7 @@ impl Trailer {
                 installation: installation.map(|id| ClusterId(u64::from_be_bytes(*id))),
             },
             time_ms: i64::from_be_bytes(*time_ms),
-            split: match rest {
-                [flags, ..] if flags & MANY_PARTS != 0 => Split::ManyParts,
-                _ => Split::FewParts,
-            },
+            accepts_many_parts: rest.first().is_some_and(|flags| flags & MANY_PARTS != 0),
             accepts_compression: rest.first().is_some_and(|flags| flags & COMPRESSION != 0),
         })
     }
@@ -81,7 +76,7 @@ mod tests {
                 installation: None,
             },
             time_ms: 1_700_000_000_000,
-            split: Split::FewParts,
+            accepts_many_parts: false,
             accepts_compression: false,
         };
         let mut written = Vec::new();
@@ -92,7 +87,7 @@ mod tests {
         }
         assert_eq!(Trailer::read(&[]), None);
         let with_flags = Trailer {
-            split: Split::ManyParts,
+            accepts_many_parts: true,
             accepts_compression: true,
             ..trailer
         };

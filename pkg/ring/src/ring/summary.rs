@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use placement::{NodeReport, Ranking};
+use placement::NodeReport;
 
 use crate::gossip::MemberStatus;
 use crate::protocol_versions::ProtocolVersions;
@@ -16,17 +16,6 @@ pub(super) fn common_protocol(members: &[MemberStatus]) -> Option<u16> {
     let alive = members.iter().filter(|status| status.member.is_alive);
     let versions: Option<Vec<_>> = alive.map(|status| status.protocols).collect();
     ProtocolVersions::latest_of_all(versions?)
-}
-
-/// Returns the latest ranking that all living members know. Nodes would not agree on the dead ones.
-pub(super) fn common_ranking(members: &[MemberStatus]) -> Ranking {
-    let alive = members.iter().filter(|status| status.member.is_alive);
-    let mut versions = alive.filter_map(|status| status.protocols);
-    if versions.all(ProtocolVersions::ranks_by_generator) {
-        Ranking::ByGenerator
-    } else {
-        Ranking::ByZone
-    }
 }
 
 pub(super) fn desired_generators(

@@ -1,4 +1,4 @@
-use placement::{Ranking, TenantReport};
+use placement::TenantReport;
 
 use super::*;
 use crate::config::MemberlistConfig;
@@ -16,7 +16,6 @@ pub(super) fn generator(state: MemberState, load: f64) -> MemberStatus {
             token_seed: 1,
             tokens: 512,
             version: "".into(),
-            can_be_home: true,
             is_alive: true,
         },
         gossip_address: ([127, 0, 0, 1], 7946).into(),
@@ -66,21 +65,6 @@ fn desired_generators_have_room_for_whole_tenants() {
             ..NodeReport::default()
         };
         assert_eq!(desired_generators(&members, &[("g".into(), report)]), want);
-    }
-}
-
-#[test]
-fn zones_are_ranked_while_a_node_of_an_earlier_version_is_alive() {
-    for (protocols, is_alive, want) in [
-        ("1-2", true, Ranking::ByZone),
-        ("1-2", false, Ranking::ByGenerator),
-        ("1-3", true, Ranking::ByGenerator),
-    ] {
-        let own = generator(MemberState::Active, 0.0);
-        let mut other = own.clone();
-        other.protocols = ProtocolVersions::parse(protocols);
-        (other.member.role, other.member.is_alive) = (Role::Distributor, is_alive);
-        assert_eq!(common_ranking(&[own, other]), want);
     }
 }
 

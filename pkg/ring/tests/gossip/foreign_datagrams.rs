@@ -80,7 +80,7 @@ fn node_that_uses_plain_chitchat_never_becomes_a_member() {
     };
     let keys = [
         ("1.grpc", "127.0.0.1:1"),
-        ("1.protocols", "1-1"),
+        ("1.protocols", "1-3"),
         ("1.state", "active"),
         ("1.role", "generator"),
     ];

@@ -1,6 +1,6 @@
 //! The compression of messages between nodes: Zstandard frames, under a `grpc-encoding` of their own.
 //!
-//! Earlier versions know plain `zstd` only for some methods, and no [contexts](super::Contexts). They reject this
+//! Nodes of 0.2.0 know plain `zstd` only for some methods, and no [contexts](super::Contexts). They reject this
 //! encoding with `UNIMPLEMENTED` before they read a message, so the caller can safely send it again uncompressed.
 
 use std::io::Cursor;

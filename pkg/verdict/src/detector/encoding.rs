@@ -1,5 +1,5 @@
 //! The binary form of a detector, part of the file `activity` in docs/internals/formats.md. It has two parts,
-//! because earlier versions know only the first.
+//! because 0.1.0 knows only the first.
 
 use api::problems::{Problem, ProblemKind, State, Verdict};
 use encoding::{FieldError, Fields, put_bytes, put_signed, put_varint};

@@ -68,7 +68,7 @@ impl SeriesCounter {
 }
 
 impl Size {
-    /// Estimates the series if they are 0. Increments and earlier versions do not report them.
+    /// Estimates the series if they are 0. Increments and releases up to 0.2.0 do not report them.
     pub(super) fn new(bytes: u64, series: u64) -> Self {
         let bytes = bytes.min(MAX_REPORTED);
         let series = match series {

@@ -16,7 +16,7 @@ use crate::state::pieces;
 use crate::tenants::instance::{CopyFingerprint, Instance};
 use crate::time::CorrectedTime;
 
-/// How long the home remembers the last increments of a helper in a mixed cluster, in milliseconds.
+/// How long the home remembers a helper's last increments for any home, in milliseconds.
 const APPLIED_MEMORY_MS: i64 = 60 * 60_000;
 
 /// Twice the difference between clocks that gossip accepts, in milliseconds.
@@ -36,10 +36,8 @@ impl SeriesHost<'_> {
     pub(super) fn state_of_round(&mut self, home: &Instance) -> Snapshot {
         // Taken first, so that the state has the counts of all these spans.
         let spans = home.role().take_uncopied_spans();
-        // Versions without a roster read the time of the last sample only from the body.
-        let may_repeat = spans == 0 && !self.view.is_mixed;
         let unchanged = (self.series.collected.take())
-            .filter(|it| may_repeat && Some(it.fingerprint) == home.copy_fingerprint());
+            .filter(|it| spans == 0 && Some(it.fingerprint) == home.copy_fingerprint());
         let state = match &unchanged {
             Some(unchanged) => wire::body(&unchanged.body),
             None => home.role().state(),

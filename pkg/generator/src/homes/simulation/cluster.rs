@@ -17,7 +17,6 @@ use super::cpu::Cpu;
 use super::destination::{Destination, Spool};
 use super::network::{InFlight, Traffic};
 use super::node::{COLLECTION_INTERVAL_MS, DEAD_MS, Node};
-use super::releases::Release;
 use super::scraper::Scraper;
 use super::topic::Topic;
 use crate::homes::HomeMetrics;
@@ -117,8 +116,6 @@ impl Cluster {
             directory: directory.join(number.to_string()),
             process: None,
             is_frozen: false,
-            release: Release::Current,
-            release_of_files: None,
             disk_ms: 0,
             other_load: 0.0,
             spool: Spool::new(options.bug == Some(Bug::MovesBeforeDelivery)),
@@ -215,9 +212,7 @@ impl Cluster {
     pub(super) fn begin_stop(&mut self, number: usize) {
         self.note("stop of", number);
         let process = self.nodes[number].process.as_mut().unwrap();
-        // Version 0.1.0 gives up its seat at each stop.
-        let gives_seat_up = Release::of(&process.member) == Release::WithAllVoters;
-        process.homes.as_ref().unwrap().prepare_stop(gives_seat_up);
+        process.homes.as_ref().unwrap().prepare_stop(false);
         (process.member.state, process.leaving_ms) = (MemberState::Leaving, Some(self.now_ms));
     }
 
@@ -392,8 +387,7 @@ impl Cluster {
             let Some(first) = order.first().copied() else {
                 continue;
             };
-            // An old distributor uses all generators for each tenant.
-            let uses_all = index == 1 || self.nodes[0].release == Release::WithoutHomes;
+            let uses_all = index == 1;
             let number = if uses_all { self.pick(&order) } else { first };
             let push = self.next_span(&tenant);
             let repeats = !uses_all && self.repeats && self.random(0..10) == 0;

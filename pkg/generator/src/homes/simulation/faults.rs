@@ -303,7 +303,7 @@ impl Cluster {
     }
 
     /// Checks that the spans of distributor 0 reach the destination for some time.
-    pub(super) fn demand_progress(&mut self, duration_ms: u64) {
+    fn demand_progress(&mut self, duration_ms: u64) {
         self.entries = vec![0];
         let before = self.destination.spans();
         self.wait(duration_ms);
@@ -320,7 +320,7 @@ impl Cluster {
     }
 
     /// Gives a node any fault. The cluster was healthy until `since_ms`.
-    pub(super) fn break_node(&mut self, number: usize, since_ms: u64) {
+    fn break_node(&mut self, number: usize, since_ms: u64) {
         match self.random(0..6) {
             0 | 1 => self.crash(number, since_ms),
             2 => {

@@ -14,7 +14,6 @@ use registry::{Limits, Registry, Snapshot, SnapshotHeader};
 use super::Bug;
 use super::cluster::Cluster;
 use super::cpu;
-use super::releases::Release;
 use crate::homes::{Call, Homes};
 
 /// The kinds of traffic that can fail separately.
@@ -30,8 +29,6 @@ pub(super) enum Traffic {
 pub(super) struct InFlight {
     /// The number and incarnation of the caller.
     from: (usize, u64),
-    /// The release of the caller.
-    release: Release,
     to: usize,
     exchange: Exchange,
     sent: Instant,
@@ -85,7 +82,6 @@ impl Cluster {
         let arrives_ms = Some(leaves_ms.max(connected_ms) + self.random(0..60));
         self.calls.push(InFlight {
             from: (from, self.nodes[from].running().unwrap().member.incarnation),
-            release: self.release_of(from),
             to,
             sent: self.now(),
             ends_ms: self.now_ms + timeout.as_millis() as u64,
@@ -202,17 +198,14 @@ impl Cluster {
             call.ends_ms = self.now_ms + self.random(0..60);
         }
         let node = &self.nodes[call.to];
-        let (from, to) = (call.release, self.release_of(call.to));
-        let process = node.running().filter(|_| to != Release::WithoutHomes);
+        let process = node.running();
         match (process, &mut call.exchange) {
             _ if !arrives => {}
             (None, _) => call.is_refused = returns,
-            (_, Exchange::Heartbeat(_)) if !from.min(to).has_roster() => {}
             (Some(process), Exchange::Heartbeat(both)) => {
                 call.ends_ms += node.disk_ms * u64::from(both.0.has_motion());
-                let heartbeat = Release::pass_heartbeat(from, to, both.0.clone());
-                let answer = process.voter.answer(heartbeat, self.now());
-                both.1 = returns.then(|| Release::pass_heartbeat(to, from, answer));
+                let answer = process.voter.answer(both.0.clone(), self.now());
+                both.1 = returns.then_some(answer);
             }
             (Some(process), Exchange::Records(call, response)) => {
                 *response =
@@ -221,7 +214,7 @@ impl Cluster {
             }
             (Some(process), Exchange::Tenants(call, answer)) => {
                 let homes = process.homes.as_ref().unwrap();
-                *answer = Some(self.answer(homes, call, from.min(to))).filter(|_| returns);
+                *answer = Some(self.answer(homes, call)).filter(|_| returns);
                 let message = HomeRequests::decode(&*call.message.concat()).unwrap();
                 self.requests[node.number] += message.requests.len();
                 let sizes = message.requests.iter().map(|request| match &request.kind {
@@ -234,15 +227,12 @@ impl Cluster {
         }
     }
 
-    /// Answers a call. `release` is the earlier one of both generators.
-    fn answer(&self, homes: &Homes, call: &Call, release: Release) -> Bytes {
+    fn answer(&self, homes: &Homes, call: &Call) -> Bytes {
         let mut message = HomeRequests::decode(&*call.message.concat()).unwrap();
         let requests = message.requests.iter_mut();
         let faked: Vec<_> = requests
             .map(|request| self.spoil_request(&mut request.kind))
             .collect();
-        let requests = message.requests.iter_mut();
-        requests.for_each(|request| release.limit_request(request));
         let response = homes.answer(message.encode_to_vec().into(), self.now());
         let mut response = HomeAnswers::decode(&*response.unwrap().concat()).unwrap();
         for (answer, is_faked) in response.answers.iter_mut().zip(faked) {
@@ -251,9 +241,6 @@ impl Cluster {
                 answer.memory = homes.state.voter.view().own.memory;
             }
             self.spoil_answer(answer);
-        }
-        for (request, answer) in message.requests.iter().zip(&mut response.answers) {
-            release.limit_answer(request, answer);
         }
         response.encode_to_vec().into()
     }

@@ -13,7 +13,6 @@ use placement::{Balancer, MeasuredTenant, Member, MemberState, NodeReport, Place
 use super::changes::Surroundings;
 use super::cluster::{GENERATORS, Options};
 use super::destination::Spool;
-use super::releases::Release;
 use super::topic::TopicReader;
 use super::{Bug, member};
 use crate::homes::{HomeMetrics, Homes, Observation, Voter};
@@ -43,9 +42,6 @@ pub(super) struct Node {
     pub(super) directory: PathBuf,
     pub(super) process: Option<Process>,
     pub(super) is_frozen: bool,
-    /// The release of its next process, and that of the last one.
-    pub(super) release: Release,
-    pub(super) release_of_files: Option<Release>,
     /// The time that a write of its roster takes.
     pub(super) disk_ms: u64,
     /// The share of its CPUs that tenants use which cannot move.
@@ -59,7 +55,7 @@ pub(super) struct Node {
 
 #[derive(Debug)]
 pub(super) struct Process {
-    /// `None` for distributors and for old generators.
+    /// `None` for distributors.
     pub(super) homes: Option<Homes>,
     pub(super) topic_reader: Option<TopicReader>,
     pub(super) voter: Voter,
@@ -97,11 +93,8 @@ impl Node {
                 Role::Distributor
             },
             zone: options.zone(self.number).to_string().into(),
-            can_be_home: self.release != Release::WithoutHomes,
-            version: self.release.version().into(),
             ..member(self.number)
         };
-        self.limit_files(options.bug);
         let path = self.directory.join("votes.json");
         if options.bug == Some(Bug::DoesNotWaitAfterARestart)
             && let Ok(votes) = std::fs::read_to_string(&path)
@@ -117,10 +110,9 @@ impl Node {
             } else {
                 member.zone.to_string()
             },
-            is_generator: member.role.generates() && member.can_be_home,
+            is_generator: member.role.generates(),
         };
-        let directory = self.voter_directory(self.release);
-        let voter = Voter::open(own.clone(), &directory, clock.clone(), now);
+        let voter = Voter::open(own.clone(), &self.directory, clock.clone(), now);
         self.process = Some(Process {
             homes: own
                 .is_generator
@@ -250,10 +242,8 @@ impl Process {
         self.report = self
             .balancer
             .report(&measured, &others, &self.placement, now);
-        if Release::of(&self.member).has_roster() {
-            self.report.has_quorum = self.voter.has_quorum();
-            self.report.cut_off = self.voter.cut_off();
-        }
+        self.report.has_quorum = self.voter.has_quorum();
+        self.report.cut_off = self.voter.cut_off();
     }
 
     /// Returns the ring as it sees it.
@@ -264,7 +254,6 @@ impl Process {
             .filter(|heard| now_ms - heard.at_ms < DROPPED_MS);
         let others = known.map(|heard| Member {
             is_alive: heard.count > 2 && now_ms - heard.at_ms <= DEAD_MS,
-            can_be_home: heard.member.can_be_home || bug == Some(Bug::OldGeneratorBecomesHome),
             ..heard.member.clone()
         });
         let mut members: Vec<_> = others.chain([self.member.clone()]).collect();
@@ -305,14 +294,8 @@ impl Process {
         if *self.placement.assignments() != assignments {
             self.placement = Arc::new(self.placement.with_assignments(assignments));
         }
-        let (members, own) = (self.placement.members().iter(), Release::of(&self.member));
-        let can_vote = |member: &Member| {
-            own.min(Release::of(member)).has_roster() || bug == Some(Bug::OldGeneratorBecomesHome)
-        };
         Observation {
-            members: members
-                .map(|member| (member.clone(), can_vote(member)))
-                .collect(),
+            members: self.placement.members().to_vec(),
             forgotten,
         }
     }

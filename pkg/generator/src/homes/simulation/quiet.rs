@@ -77,15 +77,12 @@ impl Cluster {
                 visits += u64::from(!is_helper && homes.state.entries.is_awake(tenant));
             }
         }
-        let is_mixed = (self.started().into_iter()).any(|it| !self.release_of(it).has_roster());
         let problem = match (before, self.newest_copy(tenant)) {
             (Some((_, before)), Some((_, after))) if before.0 < after.0 => {
                 // A body has the time of its encoding.
                 let is_repeated = before.1 == after.1;
-                match (is_mixed, is_repeated) {
-                    (true, false) => return,
-                    (true, true) => "is repeated in a mixed cluster",
-                    (false, false) => "is encoded again",
+                match is_repeated {
+                    false => "is encoded again",
                     _ if self.largest_copy_bytes > 0 => "is copied again",
                     _ if visits >= ticks => "is visited in each tick",
                     _ => return,

@@ -187,8 +187,7 @@ impl Cluster {
         let members = self.generators.iter().flatten();
         let members = members.map(|it| it.member.clone()).collect();
         self.placement = Arc::new(self.placement.with(members));
-        let members = self.placement.members().iter();
-        self.observation.members = members.map(|it| (it.clone(), true)).collect();
+        self.observation.members = self.placement.members().to_vec();
     }
 
     fn generator(&self, number: usize) -> &Generator {

@@ -6,7 +6,6 @@ use super::Bug;
 use super::cluster::{Cluster, DISTRIBUTORS, GENERATORS, Options};
 use super::faults::RETURN_MS;
 use super::node::COLLECTION_INTERVAL_MS;
-use super::releases::Release;
 
 /// The number of series, without overflow series, of tenants in runs with a limit. They send more span names.
 const SERIES_LIMIT: u64 = 3;
@@ -46,14 +45,6 @@ pub(super) enum Scenario {
     Blackout,
     /// The home of a tenant has much other work, so the tenant must move.
     Imbalance,
-    /// Generators of a version without homes are replaced one by one.
-    Upgrade,
-    /// Generators change between an earlier release and this version, one by one and then all at once.
-    Versions(Release),
-    /// They change one by one, and a generator crashes after each change.
-    VersionsAndCrashes(Release),
-    /// They change one by one, while any generator or its links fail.
-    VersionsInFaults(Release),
     /// Generators restart in quick succession while the destination is down. Their first calls are slow.
     RestartsInAnOutage,
     /// A home with undelivered samples fails while it stops.
@@ -71,12 +62,7 @@ impl Scenario {
     fn is_planned(self) -> bool {
         matches!(
             self,
-            Self::Changes
-                | Self::RoughChanges
-                | Self::Imbalance
-                | Self::Upgrade
-                | Self::Versions(_)
-                | Self::RestartsInAnOutage
+            Self::Changes | Self::RoughChanges | Self::Imbalance | Self::RestartsInAnOutage
         )
     }
 
@@ -84,18 +70,14 @@ impl Scenario {
     fn may_reset(self) -> bool {
         matches!(
             self,
-            Self::BrokenMinority
-                | Self::Chaos
-                | Self::Blackout
-                | Self::FailedStop
-                | Self::VersionsInFaults(_)
+            Self::BrokenMinority | Self::Chaos | Self::Blackout | Self::FailedStop
         )
     }
 
     /// Returns the longest allowed time without samples.
     fn max_gap_ms(self) -> u64 {
         match self {
-            Self::Changes | Self::Imbalance | Self::Upgrade => COLLECTION_INTERVAL_MS + 2_000,
+            Self::Changes | Self::Imbalance => COLLECTION_INTERVAL_MS + 2_000,
             Self::Failures | Self::Replacements | Self::BrokenMinority | Self::ZoneFailure => {
                 COLLECTION_INTERVAL_MS + 5_000
             }
@@ -108,9 +90,6 @@ impl Scenario {
             | Self::Chaos
             | Self::Blackout
             | Self::RestartsInAnOutage
-            | Self::Versions(_)
-            | Self::VersionsAndCrashes(_)
-            | Self::VersionsInFaults(_)
             | Self::FailedStop => u64::MAX,
         }
     }
@@ -122,7 +101,7 @@ impl Scenario {
             3 | 4 => Self::Failures,
             5 | 6 => Self::BrokenMinority,
             7 | 8 => Self::Chaos,
-            _ => [Self::Imbalance, Self::Upgrade, Self::ZoneFailure][(seed / 30 % 3) as usize],
+            _ => [Self::Imbalance, Self::Changes, Self::ZoneFailure][(seed / 30 % 3) as usize],
         }
     }
 }
@@ -189,10 +168,7 @@ pub(super) fn simulate(
         | Scenario::Stalls
         | Scenario::PauseInAnOutage
         | Scenario::LossInAnOutage
-        | Scenario::RestartsInAnOutage
-        | Scenario::Versions(_)
-        | Scenario::VersionsAndCrashes(_)
-        | Scenario::VersionsInFaults(_) => 2 + variant % 4,
+        | Scenario::RestartsInAnOutage => 2 + variant % 4,
         _ => 2 + variant % 3,
     };
     if !scenario.is_planned() {
@@ -205,19 +181,6 @@ pub(super) fn simulate(
         .into_iter()
         .chain(GENERATORS.take(generators as usize))
     {
-        cluster.nodes[number].release = match scenario {
-            Scenario::Upgrade if number != 1 => Release::WithoutHomes,
-            Scenario::Quiet if number == 2 && seed % 4 == 3 => Release::WithoutRoster,
-            // The other runs begin with a rollback.
-            Scenario::Versions(earlier)
-            | Scenario::VersionsAndCrashes(earlier)
-            | Scenario::VersionsInFaults(earlier)
-                if GENERATORS.contains(&number) && !seed.is_multiple_of(3) =>
-            {
-                earlier
-            }
-            _ => Release::Current,
-        };
         // The clock of a successor can then be behind the last sample for longer than a takeover lasts.
         cluster.nodes[number].skew_ms *= if scenario == Scenario::Quiet { 8 } else { 1 };
         cluster.start(number);
@@ -287,10 +250,6 @@ impl Cluster {
             Scenario::Chaos => self.cause_chaos(),
             Scenario::Blackout => self.black_out(),
             Scenario::Imbalance => self.overload_home(),
-            Scenario::Upgrade => self.upgrade(),
-            Scenario::Versions(earlier) => self.change_versions(earlier),
-            Scenario::VersionsAndCrashes(earlier) => self.change_versions_between_crashes(earlier),
-            Scenario::VersionsInFaults(earlier) => self.change_versions_in_faults(earlier),
             Scenario::RestartsInAnOutage => self.restart_in_an_outage(),
             Scenario::FailedStop => self.fail_during_stop(),
         }
@@ -363,21 +322,6 @@ impl Cluster {
         self.started().into_iter().filter(is_home).collect()
     }
 
-    /// Replaces the old generators, and then the distributor.
-    fn upgrade(&mut self) {
-        self.wait_between(2_000..4_000);
-        for number in self.started().into_iter().skip(1) {
-            self.note("upgrade of", number);
-            self.remove(number);
-            self.wait_between(0..1_000);
-            self.nodes[number].release = Release::Current;
-            self.start(number);
-            self.wait_between(1_000..3_000);
-        }
-        self.nodes[0].release = Release::Current;
-        self.start(0);
-    }
-
     pub(super) fn note(&mut self, what: &str, number: usize) {
         let line = format!("{} ms: {what} node {number}", self.now_ms);
         self.log.push(line);
@@ -403,16 +347,8 @@ impl Cluster {
                 "{lost} spans are lost, and {reported} are reported"
             ));
         }
-        // Earlier versions drop the usage, and a reset begins it at 0.
-        let has_all_usage = self.destination.resets() == 0
-            && self.nodes.iter().all(|it| it.release == Release::Current)
-            && !matches!(
-                scenario,
-                Scenario::Upgrade
-                    | Scenario::Versions(_)
-                    | Scenario::VersionsAndCrashes(_)
-                    | Scenario::VersionsInFaults(_)
-            );
+        // A reset begins the usage at 0.
+        let has_all_usage = self.destination.resets() == 0;
         let billed = self.billed_spans();
         if has_all_usage && !(counted..=sent).contains(&billed) {
             violations.push(format!("{billed} spans are billed, and {counted} counted"));
@@ -454,10 +390,6 @@ impl Cluster {
         }
         if self.options.series_limit > 0 {
             violations.extend(self.limit_violations(lost));
-        }
-        // The rules of that release keep none of the promises if faults coincide. Samples must only resume.
-        if scenario == Scenario::VersionsInFaults(Release::WithoutRoster) {
-            violations.retain(|violation| violation.contains("while the faults last"));
         }
         Outcome {
             violations,

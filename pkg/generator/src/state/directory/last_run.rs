@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{SaveError, StateFile};
 
-/// The marker looks like a file of a tenant, because earlier versions delete those at their start. So the states
+/// The marker looks like a file of a tenant, because the first and second 0.1.0 delete those at their start. So the states
 /// from before a downgrade do not return after the next upgrade.
 const DIRECTORY: &str = "last-run";
 const FILE: StateFile = StateFile::Edges;

@@ -35,7 +35,7 @@ pub(crate) enum StateFile {
     NextHome,
     /// In a cluster: the waiting spans that no other generator has taken.
     Edges,
-    /// With `Edges`, the parts of a state as earlier versions of a single process save and read them.
+    /// With `Edges`, the parts of a state as a single process of the first or second 0.1.0 saves and reads them.
     Registry,
     Learned,
     Activity,
@@ -297,7 +297,7 @@ impl TenantDir {
         Ok(())
     }
 
-    /// Deletes the parts that a planned stop wrote for earlier versions, so that no loss of power brings them back.
+    /// Deletes the parts that a planned stop wrote for 0.1.0, so that no loss of power brings them back.
     ///
     /// # Errors
     ///

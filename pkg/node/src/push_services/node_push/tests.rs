@@ -59,7 +59,6 @@ fn member(number: u64) -> Member {
         token_seed: number,
         tokens: 16,
         version: "".into(),
-        can_be_home: true,
         is_alive: true,
     }
 }

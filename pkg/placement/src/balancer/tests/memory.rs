@@ -105,7 +105,7 @@ fn choice_of_a_generator_that_never_returns_expires() {
 }
 
 #[test]
-fn no_tenant_moves_to_an_earlier_version() {
+fn no_tenant_moves_to_a_generator_that_reports_no_memory() {
     let clusters = (0..).map(|seed| Cluster::with_series("ab", &[1.0; 2], seed));
     for mut cluster in clusters.filter(|it| it.fullest() == 1.0).take(2) {
         cluster.balancers[1 - cluster.series[0].1].memory_bytes = 0;

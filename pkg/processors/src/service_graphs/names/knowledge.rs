@@ -25,7 +25,7 @@ const TARGET: u8 = 1;
 const EXTERNAL_NODE: u8 = 2;
 const PARENT_HISTORY: u8 = 3;
 const END: u8 = 4;
-/// These records follow the end, where earlier versions stop reading. They reject unknown records before it.
+/// These records follow the end, where 0.1.0 stops reading. It rejects unknown records before it.
 const QUEUE_OR_DATABASE: u8 = 5;
 const SERVER: u8 = 6;
 const EXEMPT_NAME: u8 = 7;

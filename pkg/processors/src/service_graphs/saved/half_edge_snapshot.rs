@@ -35,7 +35,7 @@ const NAMELESS_DATABASE: u8 = 16;
 const SAMPLED: u8 = 32;
 /// The ledger has not counted the span yet.
 const IN_LEDGER: u8 = 64;
-/// The span is no call if it stays alone. Versions without this flag ignore it.
+/// The span is no call if it stays alone. The first and second 0.1.0 ignore it.
 const REDUNDANT: u8 = 128;
 
 impl EdgeStore {
@@ -254,7 +254,7 @@ fn put_pending(out: &mut Vec<u8>, pending: &PendingSpan, saved_ms: i64) {
     if !pending.is_kept_client() {
         return put_bytes(out, text);
     }
-    // The version without homes takes this for a span that still waits for its counterpart. It is
+    // The first 0.1.0 takes this for a span that still waits for its counterpart. It is
     // written without peer names, so that it does not become an edge to a virtual node there.
     let mut kept = LabelSetBuf::new();
     for (name, value) in LabelSet::from_canonical(text) {

@@ -36,7 +36,7 @@ const ROLE_SHIFT: u32 = 9;
 const RESPONSE_SHIFT: u32 = 11;
 const CONNECTION_SHIFT: u32 = 14;
 
-/// The bits of a saved span, besides those of its [`Fact`]s. Earlier versions ignore those from 23 to 27.
+/// The bits of a saved span, besides those of its [`Fact`]s. Version 0.1.0 ignores those from 23 to 27.
 mod saved {
     use super::Mark;
 
@@ -47,7 +47,7 @@ mod saved {
     pub(super) const LATE: u32 = 1 << 16;
     pub(super) const UNLIKELY: u32 = 1 << 17;
     pub(super) const ALONE: u32 = 1 << 18;
-    // Earlier versions set bit 21 for some settled client spans. It is ignored.
+    // Version 0.1.0 sets bit 21 for some settled client spans. It is ignored.
     pub(super) const REPEATED: u32 = 1 << 24;
     pub(super) const CLIENT_ERROR: u32 = 1 << 25;
     pub(super) const CONNECTION_SHIFT: u32 = 26;
@@ -277,7 +277,7 @@ impl Phase {
         }
     }
 
-    /// Reads the phase. Earlier versions never cleared most bits, so those of earlier phases can be set, too.
+    /// Reads the phase. Version 0.1.0 never clears most bits, so those of earlier phases can be set, too.
     fn from_saved(bits: u32) -> Self {
         use saved::{ALONE, CALL_RECORD, LATE, REDUNDANT, REPEATED, SETTLED, UNLIKELY};
         let has = |bit| bits & bit != 0;

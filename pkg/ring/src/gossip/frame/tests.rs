@@ -15,11 +15,7 @@ fn decoder(label: &str, keys: &[[u8; 32]]) -> FrameDecoder {
 }
 
 fn one(encoder: &mut FrameEncoder, message: &[u8]) -> Vec<u8> {
-    let [datagram] = encoder
-        .encode(message, Split::ManyParts, NOW)
-        .unwrap()
-        .try_into()
-        .unwrap();
+    let [datagram] = encoder.encode(message, NOW).unwrap().try_into().unwrap();
     datagram
 }
 
@@ -189,8 +185,8 @@ fn keys_are_rotated_without_downtime_in_three_steps() {
 fn long_message_is_split_and_reassembled_in_any_order() {
     let message: Vec<u8> = (0..65_510_u32).map(|byte| (byte % 251) as u8).collect();
     let (mut encoder, mut decoder) = (encoder("a", &[OLD]), decoder("a", &[OLD]));
-    let other = encoder.encode(&message, Split::ManyParts, NOW).unwrap();
-    let parts = encoder.encode(&message, Split::ManyParts, NOW).unwrap();
+    let other = encoder.encode(&message, NOW).unwrap();
+    let parts = encoder.encode(&message, NOW).unwrap();
     for (part, other) in parts[1..].iter().rev().zip(&other) {
         assert_eq!(decoder.decode(part, NOW), Ok(None));
         assert_eq!(decoder.decode(other, NOW), Ok(None));
@@ -199,17 +195,14 @@ fn long_message_is_split_and_reassembled_in_any_order() {
 }
 
 #[test]
-fn only_long_messages_for_earlier_versions_have_long_datagrams() {
-    for (case, length, split, want) in [
-        ("one full datagram", 1_148, Split::ManyParts, (1, 1_200)),
-        ("longest for all", 4_592, Split::FewParts, (4, 1_200)),
-        ("a byte more", 4_593, Split::ManyParts, (5, 1_200)),
-        ("the same in four", 4_593, Split::FewParts, (4, 1_201)),
-        ("longest", 73_472, Split::ManyParts, (64, 1_200)),
-        ("longest in four", 73_472, Split::FewParts, (4, 18_420)),
+fn no_datagram_needs_ip_fragments() {
+    for (case, length, want) in [
+        ("one full datagram", 1_148, (1, 1_200)),
+        ("a byte more", 1_149, (2, 1_200)),
+        ("longest", 73_472, (64, 1_200)),
     ] {
         let (message, mut decoder) = (vec![7; length], decoder("a", &[OLD]));
-        let parts = encoder("a", &[OLD]).encode(&message, split, NOW).unwrap();
+        let parts = encoder("a", &[OLD]).encode(&message, NOW).unwrap();
         assert_eq!((parts.len(), parts[0].len()), want, "{case}");
         let decoded = parts
             .iter()
@@ -219,8 +212,14 @@ fn only_long_messages_for_earlier_versions_have_long_datagrams() {
 }
 
 #[test]
+fn long_datagram_of_0_2_0_is_accepted() {
+    let long_part = encoder("a", &[]).datagram(&[0; MAX_BODY + 1], NOW, 0, 4);
+    assert_eq!(decoder("a", &[]).decode(&long_part, NOW), Ok(None));
+}
+
+#[test]
 fn message_of_more_than_64_short_datagrams_is_rejected() {
-    let rejected = encoder("a", &[]).encode(&vec![0; 73_473], Split::ManyParts, NOW);
+    let rejected = encoder("a", &[]).encode(&vec![0; 73_473], NOW);
     assert_eq!(rejected, Err(MessageTooLong { length: 73_473 }));
     let long_part = encoder("a", &[]).datagram(&[0; MAX_BODY + 1], NOW, 0, 5);
     assert_eq!(

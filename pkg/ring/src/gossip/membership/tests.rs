@@ -23,7 +23,6 @@ fn advertised(id: &IncarnationId) -> (IncarnationId, AdvertisedState) {
         token_seed: 1,
         tokens: 512,
         version: "".into(),
-        can_be_home: true,
         is_alive: false,
     };
     let state = AdvertisedState {

@@ -41,7 +41,6 @@ fn generator(number: usize) -> MemberStatus {
             token_seed: number as u64,
             tokens: TOKENS,
             version: "1.0.0".into(),
-            can_be_home: true,
             is_alive: true,
         },
         gossip_address: address,
