@@ -1,5 +1,6 @@
 mod activity;
 mod fingerprint;
+mod threads;
 
 use std::sync::mpsc;
 use std::time::Instant;
@@ -98,30 +99,9 @@ impl Fixture {
             end_time_unix_nano: end,
             ..Span::default()
         };
-        let scope_spans = vec![ScopeSpans {
-            spans: vec![span],
-            ..ScopeSpans::default()
-        }];
-        let service = KeyValue {
-            key: "service.name".to_owned(),
-            value: Some(AnyValue {
-                value: Some(Value::StringValue("shop".to_owned())),
-            }),
-            ..KeyValue::default()
-        };
-        let request = ExportTraceServiceRequest {
-            resource_spans: vec![ResourceSpans {
-                resource: Some(Resource {
-                    attributes: vec![service],
-                    ..Resource::default()
-                }),
-                scope_spans,
-                ..ResourceSpans::default()
-            }],
-        };
         let push = Push {
             tenant: TenantId::parse("acme").unwrap(),
-            request: request.encode_to_vec().into(),
+            request: request_of("shop", vec![span]),
             skip_metrics: false,
         };
         self.instance.push(&push).unwrap();
@@ -138,6 +118,31 @@ impl Fixture {
         let value = text.lines().find_map(|line| line.strip_prefix(&name));
         value.unwrap().parse().unwrap()
     }
+}
+
+fn request_of(service: &str, spans: Vec<Span>) -> bytes::Bytes {
+    let scope_spans = vec![ScopeSpans {
+        spans,
+        ..ScopeSpans::default()
+    }];
+    let service = KeyValue {
+        key: "service.name".to_owned(),
+        value: Some(AnyValue {
+            value: Some(Value::StringValue(service.to_owned())),
+        }),
+        ..KeyValue::default()
+    };
+    let request = ExportTraceServiceRequest {
+        resource_spans: vec![ResourceSpans {
+            resource: Some(Resource {
+                attributes: vec![service],
+                ..Resource::default()
+            }),
+            scope_spans,
+            ..ResourceSpans::default()
+        }],
+    };
+    request.encode_to_vec().into()
 }
 
 fn config() -> TenantConfig {
