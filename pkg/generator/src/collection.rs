@@ -7,5 +7,5 @@ mod collector;
 mod held_samples;
 mod sample_times;
 
-pub(crate) use self::collector::{Collected, CollectionKind, Collector};
+pub(crate) use self::collector::{Collected, CollectionKind, Collector, CollectorState};
 pub(crate) use self::held_samples::HeldSamples;

@@ -5,7 +5,7 @@ mod costly_pushes;
 pub(crate) mod instance;
 pub(crate) mod outlet;
 pub(crate) mod round;
-mod stream_schedule;
+mod stream_reports;
 pub(crate) mod trial;
 
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::state::directory::StateDir;
 use crate::tenant_settings::{helper_limits, limits};
 use crate::tenants::instance::Instance;
 use crate::tenants::outlet::Outlet;
-use crate::tenants::stream_schedule::StreamSchedule;
+use crate::tenants::stream_reports::StreamReports;
 use crate::time::{CorrectedTime, CpuStopwatch, TenantTime};
 
 /// The CPU time of a push with its connection, relative to the time that the processors take.
@@ -39,7 +39,7 @@ const RETRY_WHILE_STOPPING: Duration = Duration::from_secs(5);
 pub(crate) struct Tenants {
     pub(crate) dependencies: Dependencies,
     pub(crate) outlet: Box<dyn Outlet>,
-    pub(crate) stream_schedule: StreamSchedule,
+    pub(crate) stream_reports: StreamReports,
     pub(crate) state_dir: Option<Arc<StateDir>>,
     /// The seed of the cluster, in which instances start as helpers. `None` outside a cluster.
     seed: Option<ClusterSeed>,
@@ -94,7 +94,7 @@ impl Tenants {
             dependencies,
             seed,
             outlet,
-            stream_schedule: StreamSchedule::default(),
+            stream_reports: StreamReports::default(),
             state: RwLock::default(),
             changes: AtomicU64::new(0),
             capacity: SharedCapacity::default(),
@@ -186,7 +186,7 @@ impl Tenants {
         // Restoring happens before the first push, so no other thread can start this tenant. The
         // instance is therefore built without holding the lock on all tenants.
         let instance = self.start_with(&header.tenant, registry);
-        instance.continue_from(header, state);
+        instance.start_from(header, state);
         if self.seed.is_some() {
             instance
                 .role()

@@ -1,7 +1,7 @@
 //! The collector: turns a tenant's series into samples for remote write, and ends idle series.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::{Clock, Exemplar, HistogramSample, LabelSet, Metadata, Point, SampleSink, Series};
@@ -49,29 +49,33 @@ pub(crate) struct Collected {
     pub(crate) held: Vec<HeldSamples>,
 }
 
-/// Collects the series of one tenant. Its owner lets only one collection or append run at a time.
-///
-/// The times of pushes and of activity are [`WallTime`], all others [`TenantTime`].
+/// Collects the series of one tenant. Pushes and the schedule use its atomics without waiting for a collection.
 #[derive(Debug)]
 pub(crate) struct Collector {
     clock: Clock,
     pub(crate) stream_clock: StreamClock,
     pub(crate) writer: Option<TenantWriter>,
+    /// A [`TenantTime`].
     last_sample_ms: AtomicI64,
-    /// The time of the last collection. Series with later counts are not idle, although collections can be further
-    /// apart than the time after which they go stale.
-    held_ms: AtomicI64,
-    /// The time of the first push since the last collection. 0 if there was none.
+    /// The [`WallTime`] of the first push since the last collection. 0 if there was none.
     first_push_ms: AtomicI64,
-    /// The time of the last activity: the start, or the last collection that followed a push.
-    active_ms: AtomicI64,
-    /// The time of the last scrape that took exemplars.
-    last_scrape_ms: AtomicI64,
     /// The registry's update counter at a collection that left nothing to do for the next one. 0 if
     /// it did leave something.
     idle_since_update: AtomicU64,
+}
+
+/// The rest of a [`Collector`]. Collections and appends borrow it, so only one of them runs at a time.
+#[derive(Debug)]
+pub(crate) struct CollectorState {
+    /// The time of the last collection. Series with later counts are not idle, although collections can be further
+    /// apart than the time after which they go stale.
+    collected: TenantTime,
+    /// The time of the last activity: the start, or the last collection that followed a push.
+    active: WallTime,
+    /// The time of the last scrape that took exemplars.
+    scraped: Option<TenantTime>,
     /// Whether the last collection is done.
-    is_stopped: AtomicBool,
+    is_stopped: bool,
 }
 
 /// Receives samples with the same external labels.
@@ -92,12 +96,8 @@ impl Collector {
         Self {
             stream_clock: StreamClock::default(),
             last_sample_ms: AtomicI64::new(0),
-            held_ms: AtomicI64::new(CorrectedTime::now(&clock).to_tenant_time().ms()),
             first_push_ms: AtomicI64::new(0),
-            active_ms: AtomicI64::new(WallTime::now(&clock).ms()),
-            last_scrape_ms: AtomicI64::new(i64::MIN),
             idle_since_update: AtomicU64::new(0),
-            is_stopped: AtomicBool::new(false),
             clock,
             writer,
         }
@@ -113,19 +113,9 @@ impl Collector {
         self.last_sample_ms.fetch_max(last.ms(), Ordering::Relaxed);
     }
 
-    /// Keeps the next collection from ending series because they are idle.
-    pub(crate) fn keep_idle_series_once(&self) {
-        self.held_ms.store(0, Ordering::Relaxed);
-    }
-
     /// Returns whether all destinations have all samples of this generator.
     pub(crate) fn is_delivered(&self) -> bool {
         self.writer.as_ref().is_none_or(TenantWriter::is_delivered)
-    }
-
-    /// Records a scrape that takes exemplars. Collections keep them for it.
-    pub(crate) fn note_exemplar_scrape(&self, now: TenantTime) {
-        self.last_scrape_ms.store(now.ms(), Ordering::Relaxed);
     }
 
     /// Records the time of the first push since the last collection.
@@ -141,19 +131,17 @@ impl Collector {
     }
 
     /// Returns the time of the first push since the last call, or 0. Notes the activity if there was one.
-    pub(crate) fn take_first_push_ms(&self) -> i64 {
+    pub(crate) fn take_first_push_ms(&self, state: &mut CollectorState) -> i64 {
         let pushed_ms = self.first_push_ms.swap(0, Ordering::Relaxed);
         if pushed_ms != 0 {
-            self.active_ms
-                .store(WallTime::now(&self.clock).ms(), Ordering::Relaxed);
+            state.active = WallTime::now(&self.clock);
         }
         pushed_ms
     }
 
     /// Returns whether no push has come for this long.
-    pub(crate) fn is_unused_for(&self, time: Duration) -> bool {
-        let active = WallTime::from_ms(self.active_ms.load(Ordering::Relaxed));
-        let idle_ms = WallTime::now(&self.clock).ms_since(active);
+    pub(crate) fn is_unused_for(&self, state: &CollectorState, time: Duration) -> bool {
+        let idle_ms = WallTime::now(&self.clock).ms_since(state.active);
         u128::from(idle_ms.max(0).unsigned_abs()) >= time.as_millis() && !self.has_pushes()
     }
 
@@ -170,20 +158,22 @@ impl Collector {
 
     /// Returns whether a collection may run. None may after the last one: a periodic collection that
     /// has waited for it must not write values after the staleness markers.
-    pub(crate) fn admits(&self, kind: CollectionKind) -> bool {
-        let is_last = kind != CollectionKind::Periodic;
+    pub(crate) fn admits(&self, state: &mut CollectorState, kind: CollectionKind) -> bool {
+        let was_stopped = state.is_stopped;
+        state.is_stopped |= kind != CollectionKind::Periodic;
         // A clock that has not run would repeat the last samples, or put new ones after the whole backlog.
         let is_early = self.stream_clock.get().is_some_and(|clock| match kind {
             CollectionKind::Periodic => clock.is_starting(),
             CollectionKind::Last => clock.time_ms().is_none(),
             CollectionKind::End | CollectionKind::Deletion => false,
         });
-        !self.is_stopped.fetch_or(is_last, Ordering::Relaxed) && !is_early
+        !was_stopped && !is_early
     }
 
     /// Collects all series. Before that, it ends those of a `former` aggregator, which had other external labels.
     pub(crate) fn collect(
         &self,
+        state: &mut CollectorState,
         source: &Aggregator,
         former: Option<&Aggregator>,
         kind: CollectionKind,
@@ -191,7 +181,7 @@ impl Collector {
     ) -> Collected {
         // Read first, so that an update during this collection keeps the tenant from looking idle.
         let (registry, updates) = (&source.registry, source.registry.updates());
-        let pushed_ms = self.take_first_push_ms();
+        let pushed_ms = self.take_first_push_ms(state);
         let ends = match kind {
             CollectionKind::Periodic => false,
             CollectionKind::Last => source.config.registry.stale_on_shutdown,
@@ -207,7 +197,7 @@ impl Collector {
             let labels = source.registry.external_labels();
             let mut output = self.output(source, &labels, pushed_ms, kind);
             loop {
-                let stats = self.write_samples(source, ends, &mut output, metrics);
+                let stats = self.write_samples(state, source, ends, &mut output, metrics);
                 collected.ended += stats.ended;
                 collected.has_removals |= stats.has_removals;
                 // A series that continues can wait for the next collection. One that ends cannot, because no state
@@ -221,7 +211,7 @@ impl Collector {
                 registry.take_unscraped(&source.registry);
             }
         }
-        self.held_ms.store(started.ms(), Ordering::Relaxed);
+        state.collected = started;
         metrics.registry.collected(
             registry.stats(),
             limits(&source.config),
@@ -239,7 +229,7 @@ impl Collector {
     }
 
     /// Appends held samples to remote write.
-    pub(crate) fn append(&self, samples: &HeldSamples) {
+    pub(crate) fn append(&self, _: &mut CollectorState, samples: &HeldSamples) {
         if let Some(writer) = &self.writer {
             let mut append = writer.append(&samples.external_labels, &samples.trace_id_label);
             append.pushed_since(samples.pushed_ms);
@@ -251,6 +241,7 @@ impl Collector {
     /// Ends restored series that had these external labels at the destinations, and were saved at `saved`.
     pub(crate) fn end_restored_series(
         &self,
+        _: &mut CollectorState,
         source: &Aggregator,
         labels: &[(String, String)],
         saved: CorrectedTime,
@@ -315,6 +306,7 @@ impl Collector {
     /// Writes a sample of each series. With `ends`, a staleness marker follows it.
     fn write_samples<'a>(
         &self,
+        state: &CollectorState,
         source: &'a Aggregator,
         ends: bool,
         output: &mut Output<'a>,
@@ -325,16 +317,15 @@ impl Collector {
         let times = SampleTimes::new(clock_ms, self.last_sample().ms(), first_record_ms);
         let now_ms = times.now_ms;
         let stale_ms = stale_ms(&source.config);
-        let scraped_ms = self.last_scrape_ms.load(Ordering::Relaxed);
-        let is_scraped = scraped_ms > now_ms.saturating_sub(EXEMPLAR_SCRAPE_TIMEOUT_MS);
+        let recent_ms = now_ms.saturating_sub(EXEMPLAR_SCRAPE_TIMEOUT_MS);
+        let is_scraped = state.scraped.is_some_and(|it| it.ms() > recent_ms);
         let consumers = match (self.writer.is_some(), is_scraped) {
             (true, true) => &[Consumer::RemoteWrite, Consumer::Scrape][..],
             (true, false) => &[Consumer::RemoteWrite],
             (false, _) => &[Consumer::Scrape],
         };
-        let held_ms = self.held_ms.load(Ordering::Relaxed);
-        let collection =
-            times.collection(clock_ms.saturating_sub(stale_ms).min(held_ms), consumers);
+        let idle_since_ms = clock_ms.saturating_sub(stale_ms).min(state.collected.ms());
+        let collection = times.collection(idle_since_ms, consumers);
         output.label_sets = source.sanitization_estimate().map(LabelSetCounter::new);
         let collected = match ends {
             true => source.registry.collect_last(collection, output),
@@ -346,6 +337,27 @@ impl Collector {
         // Not `fetch_max`: the time must be able to return from a clock that was far ahead.
         self.last_sample_ms.store(now_ms, Ordering::Relaxed);
         collected
+    }
+}
+
+impl CollectorState {
+    pub(crate) fn new(clock: &Clock) -> Self {
+        Self {
+            collected: CorrectedTime::now(clock).to_tenant_time(),
+            active: WallTime::now(clock),
+            scraped: None,
+            is_stopped: false,
+        }
+    }
+
+    /// Keeps the next collection from ending series because they are idle.
+    pub(crate) fn keep_idle_series_once(&mut self) {
+        self.collected = TenantTime::from_ms(0);
+    }
+
+    /// Records a scrape that takes exemplars. Collections keep them for it.
+    pub(crate) fn note_exemplar_scrape(&mut self, now: TenantTime) {
+        self.scraped = Some(now);
     }
 }
 

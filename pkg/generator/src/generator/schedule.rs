@@ -1,7 +1,12 @@
-//! Schedules the collections of all tenants.
+//! The schedule of all tenants. Each round asks their clocks what is due, and [`visit`] does that work.
+//!
+//! The wall clock is known in advance, so its times are in a priority queue. Event time moves with the reports of Kafka
+//! readers, so each round advances it.
+
+mod visit;
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap};
+use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -9,13 +14,11 @@ use std::time::{Duration, Instant};
 use lifecycle::Shutdown;
 use model::{ClockState, TenantId, next_collection_ms};
 
-use crate::collection::CollectionKind;
-use crate::dependencies::Dependencies;
 use crate::generator::Generator;
 use crate::homes::{Throttle, Work};
 use crate::tenant_threads::TenantThreads;
 use crate::tenants::Tenants;
-use crate::tenants::instance::Instance;
+use crate::tenants::instance::{DueWork, Instance};
 
 /// How often the scheduler checks for new tenants.
 const TENANT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,6 +26,16 @@ const TENANT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The shortest pause between two rounds. Tenants that are due within it are collected together:
 /// with ten thousand tenants, one is due about every millisecond.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
+
+/// The longest pause if Kafka is in use: that between two reports of a reader.
+const REPORT_PAUSE: Duration = Duration::from_millis(200);
+
+/// The pause while a tenant catches up with Kafka, and what each tenant adds to it, because a round reads them all.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
+const PAUSE_PER_TENANT: Duration = Duration::from_micros(5);
+
+/// How long rounds stay frequent after a delayed clock has moved, in milliseconds.
+const CATCH_UP_MS: u64 = 1_000;
 
 /// The steps of time on which a generator of a cluster aligns its collections, in milliseconds. Distributors expect a
 /// copy a second after its collection is due, so a step must be much shorter.
@@ -62,77 +75,17 @@ pub(crate) fn run(
     while !shutdown.wait_blocking(schedule.collect_due(generator, now.clone(), forget.clone())) {}
 }
 
-/// Collects a tenant. Its samples leave once its state is saved, or confirmed in a cluster.
-fn collect(generator: &Generator, tenant: &TenantId, instance: &Instance, now: Instant) {
-    match generator.homes() {
-        Some(homes) => homes.collect(tenant, now),
-        None => instance.run_round(Some(CollectionKind::Periodic), None, &generator.tenants),
-    }
-}
-
-/// Does the work that a tenant needs at each interval.
-fn at_interval(
-    generator: &Generator,
-    tenant: &TenantId,
-    now: Option<Instant>,
-    forget: impl Fn(&TenantId) -> bool,
-) {
-    let tenants = &generator.tenants;
-    let Some((instance, now)) = tenants.get(tenant).zip(now) else {
-        return;
-    };
-    let Dependencies {
-        overrides,
-        clock,
-        metrics,
-        retire_after,
-        ..
-    } = &tenants.dependencies;
-    instance.update(overrides);
-    if !(tenants.stream_schedule).maintain(&instance, clock.corrected_millis()) {
-        collect(generator, tenant, &instance, now);
-    }
-    let may_retire =
-        |it: &Instance| it.may_retire(*retire_after) && tenants.outlet.is_delivered(tenant, it);
-    let is_unused = may_retire(&instance);
-    // An instance is removed only if nothing else refers to it.
-    drop(instance);
-    // Checked again while no push can start, because one may have arrived since.
-    let ends = |it: &Instance| may_retire(it) && forget(tenant);
-    if is_unused && tenants.retire_unused(tenant, ends) {
-        metrics.tenants_retired.inc();
-        tracing::debug!(%tenant, "removed an idle tenant from memory");
-    }
-}
-
-/// Does the work that a tenant needs every second.
-fn every_second(generator: &Generator, tenant: &TenantId, now: impl Fn() -> Option<Instant>) {
-    let Some(instance) = generator.tenants.get(tenant) else {
-        return;
-    };
-    instance.waiting_spans().expire();
-    // Spans get the old external labels until a collection, so that does not wait for its interval.
-    if instance.is_home()
-        && instance.aggregator().has_outdated_labels()
-        && let Some(now) = now()
-    {
-        collect(generator, tenant, &instance, now);
-    }
-}
-
 impl Generator {
-    /// Advances the clocks of tenants that are fed by Kafka, and collects those that are due. A running generator does
-    /// this itself. `now` returns the monotonic time, or `None` to end early. Returns the pause until the next call.
-    pub fn advance_stream_clocks(
-        &self,
-        threads: &mut TenantThreads,
-        now: impl Fn() -> Option<Instant> + Clone + Send + 'static,
-    ) -> Duration {
-        let generator = self.clone();
-        self.tenants
-            .advance_stream_clocks(threads, now, move |tenant, instance, now| {
-                collect(&generator, tenant, instance, now);
-            })
+    /// Runs the part of one round that follows event time, for tests that control the wall clock's collections.
+    pub fn advance_stream_clocks(&self, now: Instant) {
+        let mut schedule = Schedule::default();
+        if self.tenants.stream_reports.is_used() {
+            schedule.update_tenants(&self.tenants, 0);
+            let generator = self.clone();
+            schedule.follow_event_time(&self.tenants, &move |tenant: &TenantId, due| {
+                generator.visit(tenant, due, now, |_| false);
+            });
+        }
     }
 }
 
@@ -143,7 +96,7 @@ pub(crate) struct Schedule {
     /// The value of [`Tenants::changes`] when the instances were last updated.
     changes: Option<u64>,
     /// Known instances. The references are weak so that an instance can be removed.
-    instances: HashMap<TenantId, Weak<Instance>>,
+    instances: BTreeMap<TenantId, Weak<Instance>>,
     due: BinaryHeap<Reverse<(i64, TenantId)>>,
     /// The time of the last check of all instances.
     checked_ms: i64,
@@ -151,6 +104,10 @@ pub(crate) struct Schedule {
     last_round_ms: i64,
     /// Whether collections make calls to other generators, which they can share.
     is_in_cluster: bool,
+    /// How long the last two rounds took for event time, in milliseconds. A single long one can be a freeze.
+    event_rounds_ms: [i64; 2],
+    /// The last time at which a delayed clock moved.
+    caught_up_ms: i64,
 }
 
 impl Schedule {
@@ -185,38 +142,39 @@ impl Schedule {
         let throttle = homes.as_ref().map_or(&unlimited, |it| it.throttle());
         throttle.set_tenants(self.instances.len());
         self.is_in_cluster = homes.is_some();
+        let visit = {
+            let (generator, now) = (generator.clone(), now.clone());
+            move |tenant: &TenantId, due| {
+                if let Some(now) = now() {
+                    generator.visit(tenant, due, now, &forget);
+                }
+            }
+        };
         // Tenants can be due without a pause.
         while now().is_some() && clock.corrected_millis() - now_ms < MAX_ROUND_MS {
             let batch_ms = clock.corrected_millis();
             let due = std::iter::from_fn(|| self.next_due(throttle, batch_ms)).take(BATCH);
-            let work = Vec::from_iter(due.map(|tenant| {
-                let (generator, now, forget) = (generator.clone(), now.clone(), forget.clone());
-                (tenant.clone(), move || {
-                    at_interval(&generator, &tenant, now(), forget)
-                })
-            }));
+            let work = Vec::from_iter(due.map(|tenant| (tenant, DueWork::INTERVAL)));
             if work.is_empty() {
                 break;
             }
             let cork = homes.as_ref().zip(now());
             let _cork = cork.and_then(|(homes, now)| homes.cork(work.len(), now));
-            self.threads.run(work);
+            self.dispatch(work, &visit);
         }
         let oldest_ms = self.due.peek().map_or(now_ms, |oldest| oldest.0.0);
         let delay = &generator.dependencies().metrics.collection_delay;
         delay.set(now_ms.saturating_sub(oldest_ms).max(0) / 1_000);
         let check_interval_ms = throttle.stretch(CHECK_INTERVAL).as_millis() as i64;
-        let stream_pause = generator.advance_stream_clocks(&mut self.threads, now.clone());
+        let stream_pause = self.follow_event_time(&generator.tenants, &visit);
         // This comes last. Otherwise it could keep a tenant busy whenever its collection is due.
         if now_ms.saturating_sub(self.checked_ms) >= check_interval_ms {
             self.checked_ms = now_ms;
-            let work = self.instances.keys().cloned().map(|tenant| {
-                let (generator, now) = (generator.clone(), now.clone());
-                (tenant.clone(), move || {
-                    every_second(&generator, &tenant, now)
-                })
+            let work = self.instances.iter().filter_map(|(tenant, instance)| {
+                let due = instance.upgrade()?.due_each_second();
+                due.is_any().then(|| (tenant.clone(), due))
             });
-            self.threads.run(work.collect());
+            self.dispatch(work.collect(), &visit);
         }
         // Tenants that are collected together share their calls.
         let pause = match throttle.is_on() {
@@ -224,6 +182,66 @@ impl Schedule {
             false => self.pause(clock.unix_millis()),
         };
         pause.min(stream_pause)
+    }
+
+    /// Visits tenants on their threads. Returns when only slow ones are left.
+    fn dispatch(
+        &mut self,
+        work: Vec<(TenantId, DueWork)>,
+        visit: &(impl Fn(&TenantId, DueWork) + Clone + Send + 'static),
+    ) {
+        let work = work.into_iter().map(|(tenant, due)| {
+            let visit = visit.clone();
+            (tenant.clone(), move || visit(&tenant, due))
+        });
+        self.threads.run(work.collect());
+    }
+
+    /// Advances the clocks of tenants that are fed by Kafka, and visits those that are due. Returns the longest pause
+    /// until the next round.
+    fn follow_event_time(
+        &mut self,
+        tenants: &Tenants,
+        visit: &(impl Fn(&TenantId, DueWork) + Clone + Send + 'static),
+    ) -> Duration {
+        let Some(reports) = tenants.stream_reports.latest() else {
+            return Duration::MAX;
+        };
+        let clock = &tenants.dependencies.clock;
+        let started_ms = clock.corrected_millis();
+        let watermarks = reports.watermarks(started_ms);
+        let [last_ms, previous_ms] = self.event_rounds_ms;
+        let (mut work, mut is_catching_up) = (Vec::new(), false);
+        for (tenant, instance) in &self.instances {
+            // The time of a tenant must stand still during its collection.
+            let Some(instance) = instance.upgrade().filter(|_| !self.threads.is_busy(tenant))
+            else {
+                continue;
+            };
+            let (before, round_ms) = (instance.stream_clock().get(), last_ms.min(previous_ms));
+            let due = instance.advance_stream_clock(tenant, &watermarks, round_ms, started_ms);
+            instance.note_stream_progress(tenant, &watermarks, started_ms);
+            is_catching_up |= before.is_some_and(|before| {
+                !before.is_live(started_ms)
+                    && !before.is_forced()
+                    && instance.stream_clock().time_ms() != before.time_ms()
+            });
+            match due.is_any() {
+                true => work.push((tenant.clone(), due)),
+                false => instance.plan_sample(tenant, started_ms),
+            }
+        }
+        self.dispatch(work, visit);
+        let now_ms = clock.corrected_millis();
+        if is_catching_up {
+            self.caught_up_ms = now_ms;
+        }
+        self.event_rounds_ms = [now_ms - started_ms, last_ms];
+        if self.caught_up_ms.abs_diff(now_ms) < CATCH_UP_MS {
+            REPORT_PAUSE.min(CATCH_UP_PAUSE + PAUSE_PER_TENANT * self.instances.len() as u32)
+        } else {
+            REPORT_PAUSE
+        }
     }
 
     fn update_tenants(&mut self, tenants: &Tenants, now_ms: i64) {

@@ -118,7 +118,7 @@ impl ScrapeTarget {
         let time = instance.tenant_time();
         let now_ms = time.ms();
         if takes_exemplars {
-            instance.collector.note_exemplar_scrape(time);
+            instance.note_exemplar_scrape(time);
             // The scrape reads a copy, so it would not mark them in the live registry.
             instance.registry().mark_exemplars_as_scraped(now_ms);
         }

@@ -19,8 +19,8 @@ impl Generator {
         if let Some(report) = request.report {
             let now_ms = self.tenants.dependencies.clock.corrected_millis();
             self.tenants
-                .stream_schedule
-                .add_report(report, request.max_backlog_ms, now_ms);
+                .stream_reports
+                .add(report, request.max_backlog_ms, now_ms);
         }
         let (is_shared, max_backlog_ms) = (request.pushes.len() > 1, request.max_backlog_ms);
         let count = |push: Push| async move {
@@ -57,10 +57,7 @@ impl Generator {
         };
         if request.asks_progress {
             for (_, instance) in self.tenants.all() {
-                instance
-                    .positions
-                    .lock()
-                    .add_progress(&mut response.progress);
+                instance.with_positions(|it| it.add_progress(&mut response.progress));
             }
             let homes = self.homes();
             response.is_starting =

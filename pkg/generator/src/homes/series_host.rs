@@ -81,7 +81,7 @@ impl Series {
         self.scrapes.clear();
         if let Some(held) = self.held.take() {
             // No destination has these values yet. A series that ended now would be missing in the final state.
-            held.instance.collector.keep_idle_series_once();
+            held.instance.keep_idle_series_once();
             self.unwritten.extend(held.round.into_samples());
         }
     }
@@ -220,7 +220,7 @@ impl Host for SeriesHost<'_> {
     }
 
     fn raise_sample_bound(&mut self, sample_ms: i64) {
-        let uses_kafka = self.homes.tenants.stream_schedule.is_used();
+        let uses_kafka = self.homes.tenants.stream_reports.is_used();
         self.homes
             .state
             .voter

@@ -40,8 +40,11 @@ pub(crate) struct Aggregator {
     pub(crate) query_counters: QueryCounters,
     /// The spans that wait for their counterpart in the service graph.
     pub(crate) edges: Arc<EdgeStore>,
-    /// The external labels of the settings. The registry keeps its own until a collection replaces it.
+    /// The external labels of the settings.
     pub(crate) external_labels: Vec<(String, String)>,
+    /// The number of its predecessors.
+    pub(crate) version: u64,
+    has_outdated_labels: bool,
 }
 
 impl Aggregator {
@@ -109,6 +112,7 @@ impl Aggregator {
         let (identity, config) = (self.identity.clone(), Arc::clone(&self.config));
         Self {
             edges: Arc::clone(&self.edges),
+            version: self.version + 1,
             ..Self::new(identity, config, registry, now_ms)
         }
     }
@@ -123,11 +127,14 @@ impl Aggregator {
         let (processors, no_tables) = (Processors::shared(&config), Tables::default());
         let tables = before.map_or(&no_tables, |before| &before.tables);
         let counters = before.map(|before| &before.query_counters);
+        let external_labels = external_labels(&identity, &config);
         Self {
             tables: processors.tables(&registry, tables, now_ms),
             query_counters: QueryCounters::new(&config, &registry, counters, now_ms),
             edges: before.map_or_else(Arc::default, |before| Arc::clone(&before.edges)),
-            external_labels: external_labels(&identity, &config),
+            version: before.map_or(0, |before| before.version + 1),
+            has_outdated_labels: *registry.external_labels() != *external_labels,
+            external_labels,
             identity,
             config,
             processors,
@@ -135,9 +142,10 @@ impl Aggregator {
         }
     }
 
-    /// Returns whether its series have other external labels than its settings say.
+    /// Returns whether its series have other external labels than its settings say. A registry keeps its own until
+    /// a collection replaces it.
     pub(crate) fn has_outdated_labels(&self) -> bool {
-        *self.registry.external_labels() != *self.external_labels
+        self.has_outdated_labels
     }
 
     /// Returns the series for diagnostics.

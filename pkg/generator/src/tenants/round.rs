@@ -153,7 +153,7 @@ impl Round {
         for samples in &self.samples {
             tenants.outlet.append(&tenant, instance, samples);
         }
-        instance.positions.lock().confirm(&self.positions);
+        instance.with_positions(|it| it.confirm(&self.positions));
         for scrape in self.scrapes {
             // Fails if the scrape has timed out.
             let _ = scrape.try_send(self.safe.clone());

@@ -19,18 +19,24 @@ const OFFER_MS: i64 = 10_000;
 /// The `stream_time_ms` of a clock that has had no watermark yet. That of the wall clock is 0.
 pub(crate) const NO_TIME_YET: i64 = 1;
 
-/// A tenant's [`EventClock`], if it has one. Other tenants take no lock.
+/// A tenant's [`EventClock`], if it has one. The pushes of other tenants take no lock.
 #[derive(Debug, Default)]
 pub(crate) struct StreamClock {
-    clock: Mutex<Option<EventClock>>,
+    state: Mutex<State>,
     is_on: AtomicBool,
-    /// The wall times of the last direct push and of the last collection.
+    /// The wall time of the last direct push.
     direct_ms: AtomicI64,
-    collected_ms: AtomicI64,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    clock: Option<EventClock>,
+    /// The wall time of the last collection in event time.
+    collected_ms: i64,
     /// The wall time until which records may be waiting for a home.
-    offered_until_ms: AtomicI64,
+    offered_until_ms: i64,
     /// The durations of the last two collections.
-    durations_ms: Mutex<[i64; 2]>,
+    durations_ms: [i64; 2],
 }
 
 impl StreamClock {
@@ -40,14 +46,14 @@ impl StreamClock {
     }
 
     pub(crate) fn note_collection_time(&self, duration_ms: i64) {
-        let mut durations_ms = self.durations_ms.lock();
+        let durations_ms = &mut self.state.lock().durations_ms;
         let [last_ms, _] = *durations_ms;
         *durations_ms = [duration_ms, last_ms];
     }
 
     /// Returns how long a collection takes. A single long one can be a freeze of the process.
     pub(crate) fn collection_time_ms(&self) -> i64 {
-        let [last_ms, previous_ms] = *self.durations_ms.lock();
+        let [last_ms, previous_ms] = self.state.lock().durations_ms;
         last_ms.min(previous_ms)
     }
 
@@ -67,8 +73,7 @@ impl StreamClock {
 
     /// Notes that a reader has records, so that a helper uses event time as soon as it is the home.
     pub(crate) fn note_offer(&self, now_ms: i64) {
-        self.offered_until_ms
-            .store(now_ms + OFFER_MS, Ordering::Relaxed);
+        self.state.lock().offered_until_ms = now_ms + OFFER_MS;
     }
 
     /// Takes a state with event time for an offer that lasts as long as its positions.
@@ -76,13 +81,14 @@ impl StreamClock {
         if state.stream_time_ms > 0
             && let Some(until_ms) = Positions::import(&state.positions).expires_ms()
         {
-            self.offered_until_ms.fetch_max(until_ms, Ordering::Relaxed);
+            let offered_ms = &mut self.state.lock().offered_until_ms;
+            *offered_ms = until_ms.max(*offered_ms);
         }
     }
 
     /// Returns whether records may be waiting for a home.
     pub(crate) fn is_offered(&self, now_ms: i64) -> bool {
-        now_ms < self.offered_until_ms.load(Ordering::Relaxed)
+        now_ms < self.state.lock().offered_until_ms
     }
 
     /// Notes a batch from Kafka or a direct push. Returns the tenant's time, and that of the arrival of the spans.
@@ -114,8 +120,8 @@ impl StreamClock {
     /// Changes to event time, unless the tenant has it already or gets direct pushes.
     pub(crate) fn start(&self, first: EventClock, now_ms: i64) {
         if !self.is_on() && self.direct_ms.load(Ordering::Relaxed).abs_diff(now_ms) >= DIRECT_MS {
-            let mut clock = self.clock.lock();
-            clock.get_or_insert(first);
+            let mut state = self.state.lock();
+            state.clock.get_or_insert(first);
             self.is_on.store(true, Ordering::Relaxed);
         }
     }
@@ -127,8 +133,8 @@ impl StreamClock {
     }
 
     pub(crate) fn stop(&self) {
-        let mut clock = self.clock.lock();
-        *clock = None;
+        let mut state = self.state.lock();
+        state.clock = None;
         self.is_on.store(false, Ordering::Relaxed);
     }
 
@@ -140,17 +146,17 @@ impl StreamClock {
 
     pub(crate) fn collected(&self, now_ms: i64) {
         if self.update(EventClock::collected).is_some() {
-            self.collected_ms.store(now_ms, Ordering::Relaxed);
+            self.state.lock().collected_ms = now_ms;
         }
     }
 
     /// Returns the wall time of the last collection in event time.
     pub(crate) fn collected_ms(&self) -> i64 {
-        self.collected_ms.load(Ordering::Relaxed)
+        self.state.lock().collected_ms
     }
 
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut EventClock) -> T) -> Option<T> {
         self.is_on()
-            .then(|| self.clock.lock().as_mut().map(change))?
+            .then(|| self.state.lock().clock.as_mut().map(change))?
     }
 }

@@ -313,8 +313,7 @@ impl Cluster {
             }
         }
         if process.closed_ms.is_none() {
-            crate::Generator::with_homes(homes.clone())
-                .advance_stream_clocks(&mut Default::default(), move || Some(now));
+            crate::Generator::with_homes(homes.clone()).advance_stream_clocks(now);
         }
         let heartbeats = process.voter.tick(&observation, now);
         if (now_ms / TICK_MS).is_multiple_of(1 + node.disk_ms / TICK_MS) {

@@ -3,8 +3,6 @@
 //! A collection changes the state, too: it notes which series have had their zero sample. So a state stays valid only
 //! while the fingerprint is that from *before* its collection, and no collection has removed anything.
 
-use std::sync::atomic::Ordering;
-
 use registry::Counts;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -24,7 +22,8 @@ pub(crate) struct CopyFingerprint {
 pub(super) struct Fingerprint {
     updates: u64,
     pub(super) received_spans: u64,
-    settings_changes: u64,
+    /// It changes with the settings, and with a new registry, which counts its updates from the start.
+    aggregator_version: u64,
     active: Counts,
     pub(super) waiting_items: i64,
     has_positions: bool,
@@ -57,7 +56,7 @@ impl Instance {
         Fingerprint {
             updates: aggregator.registry.updates(),
             received_spans: self.role().uncopied_spans(),
-            settings_changes: self.settings_changes.load(Ordering::Relaxed),
+            aggregator_version: aggregator.version,
             active: aggregator.registry.active(),
             waiting_items: aggregator.edges.items(),
             has_positions: self.has_positions(),

@@ -1,11 +1,11 @@
 //! Changes of settings that only a collection completes, because they end series or begin others.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use registry::Registry;
 
 use super::Instance;
+use super::locks::Exclusive;
 use crate::push::aggregator::Aggregator;
 use crate::tenant_settings::limits;
 
@@ -18,8 +18,12 @@ impl Instance {
     }
 
     /// Continues with an empty registry if the external labels have changed: for destinations, these are other
-    /// series. Returns the aggregator with the series that have to end. The caller holds `serial`.
-    pub(super) fn apply_external_labels(&self, now_ms: i64) -> Option<Arc<Aggregator>> {
+    /// series. Returns the aggregator with the series that have to end.
+    pub(super) fn apply_external_labels(
+        &self,
+        exclusive: &mut Exclusive<'_>,
+        now_ms: i64,
+    ) -> Option<Arc<Aggregator>> {
         let former = self.aggregator.load_full();
         if !self.is_home() || !former.has_outdated_labels() {
             return None;
@@ -27,14 +31,10 @@ impl Instance {
         // Charts and the verdict do not depend on these labels, so they continue.
         self.activity.record(former.series(), now_ms);
         let activity = self.activity.export();
-        let paused = self.updating.write();
-        self.role()
-            .replace_registry(Registry::new(limits(&former.config), self.max_lanes));
-        drop(paused);
+        let registry = Registry::new(limits(&former.config), self.max_lanes);
+        self.replace_registry(&exclusive.pause(), registry);
         self.activity
             .import(&activity, self.aggregator().series(), now_ms);
-        // The new registry counts its updates from the start, so they do not show that the state has changed.
-        self.settings_changes.fetch_add(1, Ordering::Relaxed);
         Some(former)
     }
 }

@@ -1,340 +1,100 @@
-//! The two roles of an instance in a cluster. The home has the tenant's series, a helper only increments.
+//! The two roles of an instance. The home, the tenant's leader, has its series, and a helper has only increments.
 //! A change of the role replaces the registry. [`Homes`](crate::Homes) decides when.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::Duration;
+mod handle;
 
-use processors::labels::INSTANCE_LABEL;
-use processors::span_ledger::Ledger;
-use proto::cluster::{Increments, TenantState};
-use registry::{Limits, Registry, RestoreError, Snapshot, SnapshotHeader};
-use telemetry::Expected as _;
+use std::sync::atomic::{AtomicI64, AtomicU64};
 
-use super::state::Purpose;
-use super::{Instance, restore_series, saved_labels};
-use crate::push::aggregator::external_labels;
-use crate::tenant_settings::{helper_limits, limits};
-use crate::time::{CorrectedTime, CpuStopwatch, TenantTime, WallTime};
+use parking_lot::Mutex;
+use registry::Registry;
+use streams::Positions;
 
-/// How long a helper keeps a label set without spans, in milliseconds.
-const HELPER_IDLE_MS: i64 = 60_000;
+pub(super) use self::handle::RoleHandle;
+use super::Instance;
 
-/// The number of new label sets at which a helper sends its increments early.
-const FULL_LABEL_SETS: u64 = 10_000;
+/// A role with the data that ends with it.
+#[derive(Debug)]
+pub(super) enum Role {
+    Home(Home),
+    Helper(Helper),
+}
 
-/// An instance as the home or a helper of its tenant.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Role<'a>(pub(super) &'a Instance);
-
-/// The counters of an instance as a home or a helper.
+/// Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Default)]
-pub(super) struct RoleCounters {
-    /// Spans that are in no copy and in no increments yet.
-    uncopied_spans: AtomicU64,
-    /// The registry's update counter and its number of label sets, when increments were last taken.
+pub(super) struct Home {
+    /// The time of the takeover; 0 outside a cluster.
+    since_ms: i64,
+    /// The time of the last copy that another generator has confirmed. The response to each push tells it.
+    copied_ms: AtomicI64,
+    pub(super) records: Mutex<CountedRecords>,
+}
+
+/// How far the tenant's records from Kafka are in its series.
+#[derive(Debug, Default)]
+pub(super) struct CountedRecords {
+    pub(super) positions: Positions,
+    /// The time up to which all are counted, in milliseconds since the Unix epoch; 0 while the tenant has a position in
+    /// a stream for which tenants no longer wait, or producers may be late.
+    pub(super) complete_ms: i64,
+}
+
+/// The registry's update counter and its number of label sets, when increments were last taken.
+#[derive(Debug, Default)]
+pub(super) struct Helper {
     taken_updates: AtomicU64,
     taken_label_sets: AtomicU64,
-    /// The time at which it became the home, in milliseconds since the Unix epoch.
-    home_since_ms: AtomicI64,
-    /// The time of the last copy that another generator has confirmed, in milliseconds since the Unix epoch.
-    copied_ms: AtomicI64,
+}
+
+/// The counters to which pushes add in either role.
+#[derive(Debug, Default)]
+pub(super) struct PushCounters {
+    /// Spans that are in no copy and in no increments yet.
+    uncopied_spans: AtomicU64,
     /// The CPU time of pushes and of merging increments, in nanoseconds.
     busy_nanos: AtomicU64,
 }
 
-/// A restored registry, with the header of its snapshot.
-pub(crate) type Restored = (Registry, SnapshotHeader);
+impl Role {
+    /// Returns the role of an instance that starts with this registry.
+    pub(super) fn first(registry: &Registry) -> Self {
+        match registry.holds_increments() {
+            true => Self::Helper(Helper::default()),
+            false => Self::Home(Home::default()),
+        }
+    }
+}
 
-impl Role<'_> {
-    /// Returns the time at which it became the home, in milliseconds since the Unix epoch.
-    pub(crate) fn home_since_ms(self) -> i64 {
-        self.0.role.home_since_ms.load(Ordering::Relaxed)
+impl Instance {
+    /// Returns whether it has the tenant's series. That is always so outside a cluster.
+    pub(crate) fn is_home(&self) -> bool {
+        matches!(**self.role.load(), Role::Home(_))
     }
 
-    /// Returns the state of a home, without what [`Homes`](crate::Homes) adds to it.
-    pub(crate) fn state(self) -> TenantState {
-        self.0.cut(Purpose::Copy).state
+    pub(crate) fn role(&self) -> RoleHandle<'_> {
+        RoleHandle(self)
     }
 
-    /// Makes a home a helper. Returns its final state, and the number of spans that no copy has.
-    pub(crate) fn become_helper(self) -> (TenantState, u64) {
-        let Self(instance) = self;
-        let _serial = instance.serial.lock();
-        // The activity starts anew with the next registry.
-        let activity = instance.activity.export();
-        let paused = instance.updating.write();
-        let (learned, spans) = (
-            instance.learned_targets().export(),
-            self.take_uncopied_spans(),
-        );
-        // Pushes stay paused until the registry is replaced. Counts in between would be in neither the state nor
-        // the increments. They block threads for I/O, so they must not wait while the series are encoded.
-        let cut = instance.cut_while_paused(Purpose::HandOver, || {
-            if instance.has_positions() {
-                instance.waiting_spans().leave_to_next_home();
-                *instance.positions.lock() = streams::Positions::default();
-            }
-            instance.stream_clock().stop();
-            // The final state has the usage.
-            instance.usage.take();
-            instance.metrics.usage(None);
-            self.start_increments();
-            drop(paused);
-        });
-        let state = TenantState {
-            activity,
-            learned,
-            ..cut.state
-        };
-        (state, spans)
+    /// Runs an operation on the positions in Kafka. Returns `None` for a helper, which has none.
+    pub(crate) fn with_positions<T>(&self, run: impl FnOnce(&mut Positions) -> T) -> Option<T> {
+        self.with_home(|home| run(&mut home.records.lock().positions))
     }
 
-    /// Reads the series of a state.
-    ///
-    /// # Errors
-    ///
-    /// [`RestoreError`].
-    pub(crate) fn restore(self, state: &TenantState) -> Result<Restored, RestoreError> {
-        let (instance, snapshot) = (self.0, self.open(&state.registry)?);
-        let header = snapshot.header().clone();
-        let (registry, _) = restore_series(
-            state,
-            snapshot,
-            &instance.config(),
-            instance.max_lanes,
-            CorrectedTime::now(&instance.clock),
-        )?;
-        Ok((registry, header))
+    /// Returns whether the tenant has records from Kafka, which readers repeat after the cut of a restored state.
+    pub(super) fn has_positions(&self) -> bool {
+        self.with_positions(|it| it.is_empty()) == Some(false)
     }
 
-    fn open(self, snapshot: &[u8]) -> Result<Snapshot<&[u8]>, RestoreError> {
-        let snapshot = Snapshot::open(snapshot)?;
-        match snapshot.header().tenant == self.0.aggregator().identity.tenant {
-            true => Ok(snapshot),
-            false => Err(RestoreError::damaged("it belongs to another tenant")),
+    pub(super) fn with_home<T>(&self, run: impl FnOnce(&Home) -> T) -> Option<T> {
+        match &**self.role.load() {
+            Role::Home(home) => Some(run(home)),
+            Role::Helper(_) => None,
         }
     }
 
-    /// Makes a helper the home. It continues a state if there is one, and adds its own increments. All its
-    /// samples follow `after_ms`, except for those that the former home has left, from `inherited_ms` on. Returns
-    /// the number of series whose increments were rejected.
-    pub(crate) fn become_home(
-        self,
-        state: Option<(Restored, &TenantState)>,
-        after_ms: i64,
-        inherited_ms: i64,
-    ) -> u64 {
-        let (instance, collector) = (self.0, &self.0.collector);
-        let (_serial, paused) = (instance.serial.lock(), instance.updating.write());
-        let (increments, limits) = (instance.registry(), limits(&instance.config()));
-        let now = CorrectedTime::now(&instance.clock);
-        collector.start_series_after(TenantTime::from_ms(after_ms));
-        // The tenant may have been without a home for long. Its series must not end before their counts are in a
-        // sample.
-        collector.keep_idle_series_once();
-        instance
-            .role
-            .home_since_ms
-            .store(now.ms(), Ordering::Relaxed);
-        match state {
-            Some(((registry, header), state)) => {
-                registry.set_limits(limits);
-                self.replace_registry(registry);
-                instance.continue_from(&header, state);
-            }
-            None => self.replace_registry(Registry::new(limits, instance.max_lanes)),
+    fn with_helper<T>(&self, run: impl FnOnce(&Helper) -> T) -> Option<T> {
+        match &**self.role.load() {
+            Role::Home(_) => None,
+            Role::Helper(helper) => Some(run(helper)),
         }
-        instance.stream_clock().start_if_offered(now.ms());
-        // With event time, the samples of a backlog must be able to lie in the past.
-        if !instance.stream_clock().is_on() {
-            collector.start_series_after(now.to_tenant_time().previous());
-        }
-        // A helper can have millions of series.
-        drop(paused);
-        let rejected = self.add_registry(&increments);
-        if let Some(writer) = &collector.writer {
-            writer.take_over(inherited_ms.min(collector.last_sample().ms() + 1));
-        }
-        rejected
-    }
-
-    /// Continues with the empty registry of a helper.
-    fn start_increments(self) {
-        let limits = helper_limits(&self.0.config());
-        self.replace_registry(Registry::for_increments(limits, self.0.max_lanes));
-    }
-
-    /// Continues with another registry. The caller holds `serial` and the write lock of `updating`.
-    pub(super) fn replace_registry(self, registry: Registry) {
-        let (instance, counters, now_ms) = (self.0, &self.0.role, self.0.clock.unix_millis());
-        let next = instance.aggregator().with_registry(registry, now_ms);
-        instance.activity.restart(next.series(), now_ms);
-        instance.metrics.registry.replaced();
-        instance.collector.wake();
-        let updates = next.registry.updates();
-        counters.taken_updates.store(updates, Ordering::Relaxed);
-        counters.taken_label_sets.store(0, Ordering::Relaxed);
-        instance.aggregator.store(Arc::new(next));
-    }
-
-    /// Ends series that a version without homes has saved, and becomes a helper. They had a label with the id of
-    /// this generator, and other generators have their own, so they cannot continue.
-    pub(crate) fn end_series_of_this_generator(self, saved: CorrectedTime) {
-        let Self(instance) = self;
-        let (_serial, _updating) = (instance.serial.lock(), instance.updating.write());
-        let (aggregator, collector) = (instance.aggregator(), &instance.collector);
-        let mut config = (*aggregator.config).clone();
-        if config.registry.instance_label_name.is_empty() {
-            INSTANCE_LABEL.clone_into(&mut config.registry.instance_label_name);
-        }
-        let labels = external_labels(&aggregator.identity, &config);
-        collector.end_restored_series(&aggregator, &labels, saved);
-        self.start_increments();
-    }
-
-    /// Returns a registry with the series of a state, for a scrape.
-    ///
-    /// # Errors
-    ///
-    /// [`RestoreError`].
-    pub(crate) fn registry_of(self, state: &TenantState) -> Result<Arc<Registry>, RestoreError> {
-        // With the tenant's limits, postponed buckets stay postponed.
-        let (registry, _) =
-            Registry::restore(limits(&self.0.config()), 1, self.open(&state.registry)?, 0)?;
-        registry.restore_unscraped(&state.unscraped)?;
-        // It gets no spans, so only last values need the index by final labels.
-        let labels = saved_labels(state).filter(|_| !state.unscraped.is_empty());
-        registry.init_external_labels(&labels.unwrap_or_default());
-        // The settings give the tables their help texts.
-        let now_ms = self.0.clock.unix_millis();
-        Ok(self.0.aggregator().with_registry(registry, now_ms).registry)
-    }
-
-    /// Returns whether a helper has received spans or counted anything since its last increments.
-    pub(crate) fn has_increments(self) -> bool {
-        let taken = self.0.role.taken_updates.load(Ordering::Relaxed);
-        self.0.role.uncopied_spans.load(Ordering::Relaxed) > 0
-            || self.0.aggregator().registry.updates() > taken.max(1)
-            || self.0.usage.spans() > 0
-    }
-
-    /// Returns whether a helper has so many new label sets that it should not wait to send them.
-    pub(crate) fn is_full(self) -> bool {
-        let taken = self.0.role.taken_label_sets.load(Ordering::Relaxed);
-        self.0.aggregator().registry.active().entities >= taken + FULL_LABEL_SETS
-    }
-
-    /// Removes and returns the counts of a helper, with their number of spans; `None` if there are none. Frees
-    /// idle label sets.
-    pub(crate) fn take_increments(self) -> Option<(Increments, u64)> {
-        let _serial = self.0.serial.lock();
-        let counters = &self.0.role;
-        let (registry, header) = (self.0.registry(), self.0.snapshot_header(0));
-        // Noted before the counts are taken, so that a push in between makes `has_increments` true.
-        counters
-            .taken_updates
-            .store(registry.updates(), Ordering::Relaxed);
-        let spans = self.take_uncopied_spans();
-        let (active, limits) = (registry.active(), helper_limits(&self.0.config()));
-        let is_crowded = |active: u64, limit: u64| limit != 0 && active > limit / 2;
-        let is_crowded = is_crowded(active.series, limits.max_active_series)
-            || is_crowded(active.entities, limits.max_active_entities);
-        // Near its limits a helper frees all label sets, because only the home should decide which series overflow.
-        let idle_since_ms = match is_crowded {
-            true => i64::MAX,
-            false => header.saved_ms - HELPER_IDLE_MS,
-        };
-        let mut snapshot = Vec::new();
-        // Writing to memory cannot fail.
-        let stats = registry.take_increments(&header, idle_since_ms, &mut snapshot);
-        let stats = stats.ok().expected()?;
-        counters
-            .taken_label_sets
-            .store(registry.active().entities, Ordering::Relaxed);
-        let counts = Increments {
-            registry: snapshot.into(),
-            usage: self.0.usage.take(),
-            ..Increments::default()
-        };
-        (stats.entities > 0 || !counts.usage.is_empty()).then_some((counts, spans))
-    }
-
-    /// Adds the increments of a helper to the series of a home. Returns the number of series whose counts were
-    /// rejected.
-    ///
-    /// # Errors
-    ///
-    /// [`RestoreError`]. Then nothing was added.
-    pub(crate) fn add_increments(self, snapshot: &[u8], spans: u64) -> Result<u64, RestoreError> {
-        let start = CpuStopwatch::start();
-        let (increments, _) = Registry::restore(Limits::default(), 1, self.open(snapshot)?, 0)?;
-        // Helpers count no records from Kafka, so these spans came in direct pushes.
-        if spans > 0 {
-            self.0
-                .stream_clock()
-                .note_direct_push(self.0.clock.unix_millis());
-        }
-        self.add_uncopied_spans(spans);
-        let rejected = self.add_registry(&increments);
-        // Without this time, helpers would always seem to relieve the home.
-        self.add_busy_time(start.elapsed());
-        Ok(rejected)
-    }
-
-    fn add_registry(self, increments: &Registry) -> u64 {
-        self.0.collector.note_push(WallTime::now(&self.0.clock));
-        // This needs no lock of `updating`: in a cluster, the tenant's entry is locked for this call and for each
-        // cut.
-        let added = self
-            .0
-            .registry()
-            .add_increments(increments, self.0.tenant_time().ms());
-        self.0.metrics.settled(&Ledger {
-            overflowed: added.overflowed_spans,
-            ..Ledger::default()
-        });
-        added.rejected_series
-    }
-
-    /// Counts spans that no other generator has.
-    pub(crate) fn add_uncopied_spans(self, spans: u64) {
-        self.0
-            .role
-            .uncopied_spans
-            .fetch_add(spans, Ordering::Relaxed);
-    }
-
-    /// Returns the number of these spans. Outside a cluster it only grows.
-    pub(crate) fn uncopied_spans(self) -> u64 {
-        self.0.role.uncopied_spans.load(Ordering::Relaxed)
-    }
-
-    /// Returns the number of these spans, and counts from 0 again.
-    pub(crate) fn take_uncopied_spans(self) -> u64 {
-        self.0.role.uncopied_spans.swap(0, Ordering::Relaxed)
-    }
-
-    /// Records that another generator has confirmed a copy of this age.
-    pub(crate) fn note_confirmed_copy(self, age: Duration) {
-        let copied_ms = self.0.clock.unix_millis() - age.as_millis() as i64;
-        self.0.role.copied_ms.store(copied_ms, Ordering::Relaxed);
-    }
-
-    /// Returns the age of the last confirmed copy; `None` if the clock was set back since.
-    pub(crate) fn copy_age(self) -> Option<Duration> {
-        let age_ms = self.0.clock.unix_millis() - self.0.role.copied_ms.load(Ordering::Relaxed);
-        u64::try_from(age_ms).ok().map(Duration::from_millis)
-    }
-
-    /// Counts CPU time that the tenant's spans took.
-    pub(crate) fn add_busy_time(self, time: Duration) {
-        let nanos = time.as_nanos() as u64;
-        self.0.role.busy_nanos.fetch_add(nanos, Ordering::Relaxed);
-    }
-
-    /// Returns that time since the last call.
-    pub(crate) fn take_busy_time(self) -> Duration {
-        Duration::from_nanos(self.0.role.busy_nanos.swap(0, Ordering::Relaxed))
     }
 }

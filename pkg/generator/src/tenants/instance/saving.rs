@@ -89,7 +89,7 @@ impl Instance {
             || is_collection
                 && (files.collected != Some(after)
                     || round.has_removals()
-                    || self.positions.lock().has_unsaved());
+                    || self.with_positions(|it| it.has_unsaved()) == Some(true));
         if has_changed || round.has_scrapes() {
             let cut = self.cut(Purpose::File);
             // A reboot can make the file useless, so records are committed only with their samples.

@@ -1,17 +1,16 @@
 //! A tenant's state as a consistent cut: series, hashes of pushes, positions in streams and the edge store, all
 //! after the same pushes. A single process saves it on disk, and a home sends it to another generator.
 
-use std::thread;
-use std::time::Duration;
+use std::ops::Deref;
 
 use overrides::TenantConfig;
-use parking_lot::RwLockWriteGuard;
 use proto::cluster::{ExternalLabels, TenantState};
 use registry::{Registry, RestoreError, Snapshot, SnapshotHeader, SnapshotStats};
 use streams::Positions;
 use telemetry::{Expected as _, error_chain};
 
 use super::Instance;
+use super::locks::{Ingest, Paused};
 use crate::push::deduplication::PushDeduplicator;
 use crate::tenant_settings::{limits, pause_ms};
 use crate::time::CorrectedTime;
@@ -20,10 +19,6 @@ use crate::time::CorrectedTime;
 /// loses the last direct pushes anyway, so their limit is low. A copy has only a second to arrive.
 const MAX_SPANS_OF_PUSHES: usize = 1 << 15;
 const MAX_SPANS_OF_STREAMS: usize = 1 << 19;
-
-/// How often and how long a cut waits for pushes in progress. New pushes block threads for I/O in the meantime.
-const PAUSE_ATTEMPTS: usize = 5;
-const PAUSE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The use of a state, which decides about its optional parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,56 +40,46 @@ pub(super) struct Cut {
 }
 
 impl Instance {
-    /// Returns whether the tenant has records from Kafka, which readers repeat after the cut of a restored state.
-    pub(super) fn has_positions(&self) -> bool {
-        !self.positions.lock().is_empty()
-    }
-
     /// Returns the current state. Pushes wait only for a moment, and not while the series are encoded.
     pub(super) fn cut(&self, purpose: Purpose) -> Cut {
-        let _serial = self.serial.lock();
+        let mut exclusive = self.locks.exclusive();
         if !self.has_positions() {
+            if let Some(paused) = exclusive.try_to_pause() {
+                return self.cut_with(paused, purpose, drop);
+            }
             // Without the pause, a push can be in the series and lack its hash. Only its retry after a crash would
             // show that, whereas new pushes block threads for I/O while the cut waits for a costly one.
-            let paused = self.try_to_pause_updates();
-            let is_exact = paused.is_some();
-            let cut = self.cut_while_paused(purpose, || drop(paused));
+            let cut = self.cut_with(exclusive.ingest(), purpose, drop);
             // The first records from Kafka may have come during the cut. Positions need an exact one.
-            if is_exact || !self.has_positions() {
+            if !self.has_positions() {
                 return cut;
             }
         }
-        let paused = self.updating.write();
-        self.cut_while_paused(purpose, || drop(paused))
+        self.cut_with(exclusive.pause(), purpose, drop)
     }
 
-    fn try_to_pause_updates(&self) -> Option<RwLockWriteGuard<'_, ()>> {
-        (0..PAUSE_ATTEMPTS).find_map(|attempt| {
-            if attempt > 0 {
-                // The pushes that have waited for the last attempt go first.
-                thread::sleep(PAUSE_TIMEOUT);
-            }
-            self.updating.try_write_for(PAUSE_TIMEOUT)
-        })
-    }
-
-    /// Returns the state, and calls `resume_updates` as early as possible. The caller holds `serial`.
-    pub(super) fn cut_while_paused(&self, purpose: Purpose, resume_updates: impl FnOnce()) -> Cut {
+    /// Returns the state, which is exact if the guard is [`Paused`]. Passes the guard to `release` as early as possible.
+    pub(super) fn cut_with<G: Deref<Target = Ingest>>(
+        &self,
+        guard: G,
+        purpose: Purpose,
+        release: impl FnOnce(G),
+    ) -> Cut {
         let aggregator = self.aggregator.load_full();
         // Hashes come first. A hash without its spans would make a retry of that push get lost.
-        let pushes = self.deduplicator.as_ref().map(PushDeduplicator::export);
-        let positions = self.positions.lock().export();
+        let pushes = guard.deduplicator.as_ref().map(PushDeduplicator::export);
+        let positions = self.with_positions(|it| it.export()).unwrap_or_default();
         let usage = self.usage.export();
         let header = self.snapshot_header(aggregator.processors.labelling_hash());
         let now_ms = self.corrected_tenant_time().ms();
-        // At a hand-over, `resume_updates` replaces the registry, so its counts stay. That needs the lock of the
+        // At a hand-over, `release` replaces the registry, so its counts stay. That needs the lock of the
         // activity, whose holder may be waiting for frozen series.
         let series = (purpose != Purpose::HandOver).then(|| aggregator.registry.freeze(now_ms));
         let edges = purpose.span_limit(!positions.is_empty());
         let edges = edges.map(|limit| self.waiting_spans().image(limit));
         // Read after the image: with an earlier time, restored spans would wait less.
         let stream_time_ms = self.stream_clock().export();
-        resume_updates();
+        release(guard);
 
         let series = series.unwrap_or_else(|| aggregator.registry.freeze(now_ms));
         let mut registry = Vec::new();
@@ -130,18 +115,29 @@ impl Instance {
         Cut { state, label_sets }
     }
 
-    /// Continues a state whose series are in the registry already. No push may be in progress.
-    pub(crate) fn continue_from(&self, header: &SnapshotHeader, state: &TenantState) {
-        *self.positions.lock() = Positions::import(&state.positions);
+    /// Completes a new instance whose registry has the series of a state.
+    pub(crate) fn start_from(&self, header: &SnapshotHeader, state: &TenantState) {
+        self.continue_from(&mut self.locks.exclusive().pause(), header, state);
+    }
+
+    /// Continues a state whose series are in the registry of a home already.
+    pub(super) fn continue_from(
+        &self,
+        paused: &mut Paused<'_>,
+        header: &SnapshotHeader,
+        state: &TenantState,
+    ) {
+        self.with_positions(|it| *it = Positions::import(&state.positions))
+            .expected();
         self.usage.continue_from(&state.usage);
         // The clock comes before the steps below, because they use the tenant's time.
-        self.resume_stream_clock(state);
+        self.resume_stream_clock(&mut paused.collections.collector, state);
         self.resume(header);
         // Targets come first, because the labels of spans refer to the histories of their services.
         self.learned_targets().import(&state.learned);
         self.aggregator()
             .keep_existing_names(self.tenant_time().ms());
-        self.waiting_spans().add_image(&state.edges);
+        self.waiting_spans().add_image(paused, &state.edges);
         self.activity.import(
             &state.activity,
             self.aggregator().series(),
@@ -149,7 +145,7 @@ impl Instance {
         );
         self.scrape_marks
             .import(&state.scrapes, self.clock.unix_millis());
-        if let Some(deduplicator) = &self.deduplicator {
+        if let Some(deduplicator) = &paused.deduplicator {
             deduplicator.import(&state.pushes, self.clock.unix_nanos());
         }
     }

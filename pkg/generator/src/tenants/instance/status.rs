@@ -1,19 +1,17 @@
-//! The status of a tenant for operators: its series, limits, rates and discarded spans on the web pages, and
-//! throttled warnings in the log.
+//! The status of a tenant for operators: its series, limits, rates and discarded spans on the web pages.
 
 mod losses;
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use api::processors::ProcessorKind;
 use api::services::TimeRejections;
-use overrides::{Processor, TenantConfig};
+use overrides::TenantConfig;
 use parking_lot::{Mutex, MutexGuard};
 use processors::filter_watch::FilterWatch;
 use processors::span_ledger::{DiscardReason, Ledger};
 use registry::{LabelStats, Limits, RegistryStats};
-use telemetry::LogThrottle;
 
 use self::losses::Losses;
 use super::Instance;
@@ -21,9 +19,6 @@ use crate::metrics::receive_rate::{Rate, Rates};
 use crate::metrics::{Discards, TenantMetrics};
 use crate::push::aggregator::Aggregator;
 use crate::tenant_settings::limits;
-
-/// The minimum interval between two equal warnings about a tenant.
-const LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// The status of one tenant.
 #[derive(Clone, Debug)]
@@ -81,22 +76,10 @@ pub(super) struct Status {
     losses: Mutex<Losses>,
     /// The end of the last collection, in milliseconds since the Unix epoch. 0 before the first one.
     collected_ms: AtomicI64,
-    overflowed: Warning,
-    without_processors: Warning,
-    postponed_buckets: LogThrottle,
-    late: Warning,
-    without_time: Warning,
     /// The last arrival of a span outside the slack, and of one without a time, in milliseconds since
     /// the Unix epoch. 0 before the first one.
     late_ms: AtomicI64,
     without_time_ms: AtomicI64,
-}
-
-/// A warning about a counter that grows.
-#[derive(Debug)]
-struct Warning {
-    last_total: AtomicU64,
-    throttle: LogThrottle,
 }
 
 impl TenantOverview {
@@ -150,20 +133,11 @@ impl TenantLoad {
 
 impl Status {
     pub(super) fn new(now_ms: i64) -> Self {
-        let warning = || Warning {
-            last_total: AtomicU64::new(0),
-            throttle: LogThrottle::new(LOG_INTERVAL),
-        };
         Self {
             filters: FilterWatch::default(),
             rates: Rates::new(now_ms),
             losses: Mutex::default(),
             collected_ms: AtomicI64::new(0),
-            overflowed: warning(),
-            without_processors: warning(),
-            postponed_buckets: LogThrottle::new(LOG_INTERVAL),
-            late: warning(),
-            without_time: warning(),
             late_ms: AtomicI64::new(0),
             without_time_ms: AtomicI64::new(0),
         }
@@ -226,71 +200,5 @@ impl Status {
             &metrics.discards(),
         );
         losses
-    }
-
-    /// Logs the warnings that are due since the last collection.
-    pub(super) fn log_warnings(&self, aggregator: &Aggregator, metrics: &TenantMetrics) {
-        let tenant = &aggregator.identity.tenant;
-        let spans = metrics.registry.spans_overflowed.get();
-        if self.overflowed.is_due(spans) {
-            let limits = limits(&aggregator.config);
-            tracing::warn!(
-                %tenant,
-                spans,
-                max_active_series = limits.max_active_series,
-                max_active_entities = limits.max_active_entities,
-                "tenant has reached its series limit, spans are counted in overflow series; the limit \
-                 applies to all generators together, and `spanmillctl cardinality` shows the cause"
-            );
-        }
-        if !aggregator.tables.postponed.is_empty() && self.postponed_buckets.admit().is_some() {
-            tracing::warn!(
-                %tenant,
-                max_active_series = limits(&aggregator.config).max_active_series,
-                "tenant keeps its previous histogram buckets, because the new ones would exceed its series \
-                 limit; raise max_active_series, or set fewer histogram_buckets"
-            );
-        }
-        let spans = metrics.discarded_for(DiscardReason::NoProcessors);
-        if self.without_processors.is_due(spans) {
-            tracing::warn!(
-                %tenant,
-                spans,
-                "tenant has no processors, its spans are discarded; set \
-                 metrics_generator.processors in its overrides"
-            );
-        }
-        let config = &aggregator.config;
-        // Recent spans are stored whatever the slack is.
-        if !config.processors.iter().any(Processor::makes_series) {
-            return;
-        }
-        let spans = metrics.discarded_for(DiscardReason::OutsideMetricsIngestionSlack);
-        if self.late.is_due(spans) {
-            tracing::warn!(
-                %tenant,
-                spans,
-                slack = %settings::duration::format(config.ingestion_time_range_slack),
-                "spans arrive too late or end in the future, and are not counted; check the clients' \
-                 queues and clocks, or raise metrics_generator.ingestion_time_range_slack in the \
-                 tenant's overrides"
-            );
-        }
-        let spans = metrics.discarded_for(DiscardReason::NoEndTime);
-        if self.without_time.is_due(spans) {
-            tracing::warn!(
-                %tenant,
-                spans,
-                "spans have no end time or timestamp, and are not counted; check the clients' \
-                 instrumentation"
-            );
-        }
-    }
-}
-
-impl Warning {
-    fn is_due(&self, total: u64) -> bool {
-        // The throttle comes second, so that a collection without news does not use up its one message.
-        self.last_total.swap(total, Ordering::Relaxed) < total && self.throttle.admit().is_some()
     }
 }

@@ -1,12 +1,12 @@
 //! Moves a tenant's [`StreamClock`], and tells what is due then. Times are in milliseconds since the Unix epoch.
 
-use std::sync::atomic::Ordering;
-
 use model::{TenantId, next_collection_ms};
 use proto::cluster::TenantState;
 use streams::{EventClock, Watermarks};
 
-use super::Instance;
+use super::role::Role;
+use super::{DueWork, Instance};
+use crate::collection::CollectorState;
 use crate::time::stream_clock::{NO_TIME_YET, StreamClock};
 use crate::time::{CorrectedTime, TenantTime, WallTime};
 
@@ -18,13 +18,6 @@ const COMMIT_MS: i64 = 10_000;
 
 /// The wall time for each sample of a backlog if the tenant has query metrics, which are evaluated once a second.
 const QUERY_STEP_MS: u64 = 1_500;
-
-/// The work that a tenant needs after its event time has moved.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DueWork {
-    pub(crate) expiry: bool,
-    pub(crate) collection: bool,
-}
 
 impl Instance {
     pub(crate) fn stream_clock(&self) -> &StreamClock {
@@ -60,8 +53,8 @@ impl Instance {
     /// Returns whether the tenant's time has passed records that are not counted, so that silence means nothing.
     pub(super) fn lacks_records(&self) -> bool {
         let is_forced = self.stream_clock().get().is_some_and(|it| it.is_forced());
-        let missing_ms =
-            self.corrected_tenant_time().ms() - self.complete_ms.load(Ordering::Relaxed);
+        let complete_ms = self.with_home(|home| home.records.lock().complete_ms);
+        let missing_ms = self.corrected_tenant_time().ms() - complete_ms.unwrap_or(0);
         is_forced || missing_ms >= CATCHING_UP_MS && self.has_positions()
     }
 
@@ -73,7 +66,10 @@ impl Instance {
         now_ms: i64,
     ) {
         let clock_ms = self.stream_clock().time_ms();
-        let mut positions = self.positions.lock();
+        let role = self.role.load();
+        let Role::Home(home) = &**role else { return };
+        let records = &mut *home.records.lock();
+        let positions = &mut records.positions;
         if positions.is_empty() {
             return;
         }
@@ -82,16 +78,15 @@ impl Instance {
         let time_ms = clock_ms.unwrap_or(now_ms);
         positions.note_progress(watermarks, watermark_ms.min(time_ms));
         let is_lagging = watermarks.lagging.iter().any(|it| positions.contains(*it));
-        let complete_ms = match is_lagging || watermarks.is_in_outage(time_ms) {
+        records.complete_ms = match is_lagging || watermarks.is_in_outage(time_ms) {
             true => 0,
             // Event time never passes records, but a watermark goes back while they are repeated.
             false => clock_ms.unwrap_or(watermark_ms),
         };
-        self.complete_ms.store(complete_ms, Ordering::Relaxed);
     }
 
     /// Continues at the time of a state.
-    pub(super) fn resume_stream_clock(&self, state: &TenantState) {
+    pub(super) fn resume_stream_clock(&self, collector: &mut CollectorState, state: &TenantState) {
         let (clock, now_ms) = (self.stream_clock(), self.clock.corrected_millis());
         match state.stream_time_ms {
             ..=0 if state.positions.is_empty() => {}
@@ -104,19 +99,24 @@ impl Instance {
                 self.activity
                     .restart(self.aggregator().series(), self.tenant_time().ms());
                 // After a pause beyond `max_backlog`, series must not end before their next records have counted.
-                self.collector.keep_idle_series_once();
+                collector.keep_idle_series_once();
             }
         }
     }
 
-    /// Moves event time to the tenant's watermark.
+    /// Moves event time to the tenant's watermark, if it has any. A round of the schedule takes `round_ms`.
     pub(crate) fn advance_stream_clock(
         &self,
         tenant: &TenantId,
         watermarks: &Watermarks<'_>,
-        min_step_ms: i64,
+        round_ms: i64,
         now_ms: i64,
     ) -> DueWork {
+        if !self.stream_clock().is_on() {
+            return DueWork::default();
+        }
+        // Readers need one round to use a new window, so a step takes two. Rounds do not wait for a slow tenant.
+        let min_step_ms = 4 * round_ms.max(self.stream_clock().collection_time_ms());
         let (watermark, before_ms) = (
             watermarks.of(tenant.as_str()),
             self.stream_clock().time_ms(),
@@ -135,6 +135,7 @@ impl Instance {
             self.begin_event_time(time_ms, watermarks.first_ms, now_ms);
         }
         DueWork {
+            interval: false,
             // The usual expiry, once a second, would leave minutes of a backlog in the edge store.
             expiry: before_ms.is_some_and(|it| it / 1_000 != time_ms / 1_000)
                 && !clock.is_live(now_ms),
@@ -167,7 +168,8 @@ impl Instance {
         let has_no_gap = clock.time_ms().is_none()
             || clock.is_live(now_ms)
             || self.collector.is_idle(&self.registry());
-        if has_no_gap && !is_offered && self.positions.lock().expires_ms() <= Some(now_ms) {
+        let expires_ms = self.with_positions(|it| it.expires_ms()).flatten();
+        if has_no_gap && !is_offered && expires_ms <= Some(now_ms) {
             self.stream_clock().stop();
         }
     }

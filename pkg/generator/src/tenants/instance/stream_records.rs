@@ -8,6 +8,8 @@ use processors::span_ledger::Ledger;
 use streams::{Answer, Batch, EventClock};
 
 use super::Instance;
+use super::locks::Ingest;
+use super::role::Role;
 use crate::tenants::PUSH_COST_FACTOR;
 use crate::time::CpuStopwatch;
 
@@ -23,11 +25,9 @@ impl Instance {
         max_backlog_ms: i64,
     ) -> Answer {
         // Held to the end, so that no state has the new position without the counts.
-        let Some(_updating) = self
-            .updating
-            .try_read_for(MAX_WAIT)
-            .filter(|_| self.is_home())
-        else {
+        let ingest = self.locks.try_ingest_for(MAX_WAIT);
+        let role = self.role.load();
+        let (Some(ingest), Role::Home(home)) = (ingest, &**role) else {
             return Answer::refused("its state is being saved or moved");
         };
         let start = CpuStopwatch::start();
@@ -35,9 +35,8 @@ impl Instance {
         clock.start(EventClock::default(), now_ms);
         let until_ms = clock.get().map_or(i64::MAX, |clock| clock.until_ms(now_ms));
         let advance = |batches| {
-            self.positions
-                .lock()
-                .advance(push, batches, until_ms, max_backlog_ms)
+            let positions = &mut home.records.lock().positions;
+            positions.advance(push, batches, until_ms, max_backlog_ms)
         };
         // A push without batches needs an answer, too. Batches then advance one by one, so that the loop can end
         // early.
@@ -56,10 +55,10 @@ impl Instance {
             }
             answer.counted = counted;
             if let Some((request, spans)) = batch.between(before..counted.position) {
-                self.count_batch(tenant, batch, request, spans);
+                self.count_batch(&ingest, tenant, batch, request, spans);
             }
             // The home has a gap before these records. Or a cut waits, and the collections of other tenants behind it.
-            if before < push.from || self.updating.is_locked_exclusive() {
+            if before < push.from || self.locks.is_pausing() {
                 break;
             }
         }
@@ -72,14 +71,21 @@ impl Instance {
         answer
     }
 
-    fn count_batch(&self, tenant: &TenantId, batch: &Batch, request: Bytes, spans: u64) {
+    fn count_batch(
+        &self,
+        ingest: &Ingest,
+        tenant: &TenantId,
+        batch: &Batch,
+        request: Bytes,
+        spans: u64,
+    ) {
         let apply = |request| {
             let push = Push {
                 tenant: tenant.clone(),
                 request,
                 skip_metrics: false,
             };
-            self.apply(&push, Some(batch)).ok()
+            self.apply(ingest, &push, Some(batch)).ok()
         };
         if apply(request.clone()).is_some() {
             return;

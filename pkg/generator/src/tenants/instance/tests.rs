@@ -6,7 +6,8 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use diagnostics::ActivityMemory;
-use overrides::Processors;
+use model::Push;
+use overrides::{Processor, Processors};
 use prost::Message as _;
 use proto::otlp::collector::ExportTraceServiceRequest;
 use proto::otlp::common::{AnyValue, KeyValue, any_value::Value};
@@ -285,7 +286,7 @@ fn long_collection_delays_no_other_tenant() {
         instance.inspections.is_empty()
     };
     large.inspect("bank", 0).unwrap();
-    let long_collection = large.serial.lock();
+    let long_collection = large.locks.exclusive();
     for _ in 0..3 {
         small.inspect("bank", 0).unwrap();
         until(|| is_collected(&small));

@@ -16,6 +16,7 @@ use registry::RestoreError;
 use telemetry::{Expected as _, error_chain};
 
 use super::Instance;
+use super::locks::Paused;
 use crate::push::aggregator::Aggregator;
 use crate::push::deduplication::EarlierPush;
 use crate::state::directory::{SaveError, StateFile, TenantDir};
@@ -88,8 +89,8 @@ impl WaitingSpans<'_> {
         image.bytes.into()
     }
 
-    /// Adds the spans of a state. They continue to wait. No push may be in progress.
-    pub(super) fn add_image(self, image: &[u8]) {
+    /// Adds the spans of a state. They continue to wait.
+    pub(super) fn add_image(self, _: &Paused<'_>, image: &[u8]) {
         let aggregator = self.0.aggregator();
         let Some(rules) = aggregator.edge_rules().filter(|_| !image.is_empty()) else {
             return;
@@ -105,7 +106,7 @@ impl WaitingSpans<'_> {
     }
 
     /// Removes all spans, because the next home has them in its state, or gets their records again.
-    pub(super) fn leave_to_next_home(self) {
+    pub(super) fn leave_to_next_home(self, _: &Paused<'_>) {
         let aggregator = self.0.aggregator();
         let spans = aggregator.edges.waiting_spans();
         aggregator.edges.clear();
@@ -185,7 +186,7 @@ impl WaitingSpans<'_> {
         }
         // All records from Kafka go to the home, and their spans move with its state. The lock keeps a takeover from
         // adding such spans after the check.
-        let _updating = self.0.updating.read();
+        let _ingest = self.0.locks.ingest();
         if self.0.has_positions() {
             return Ok(Vec::new());
         }
@@ -212,11 +213,11 @@ impl WaitingSpans<'_> {
     pub(crate) fn import(self, bytes: &[u8]) -> Result<u64, ImportEdgesError> {
         let Self(instance) = self;
         let (now, now_ms) = (instance.clock.unix_nanos(), instance.tenant_time().ms());
-        let _updating = instance.updating.read();
+        let ingest = instance.locks.ingest();
         let aggregator = instance.aggregator();
         let rules = aggregator.edge_rules();
         let rules = rules.ok_or(ImportEdgesError::ProcessorOff)?;
-        let deduplicator = instance.deduplicator.as_ref();
+        let deduplicator = ingest.deduplicator.as_ref();
         let pending = match deduplicator.map(|it| it.begin(bytes, now)).transpose() {
             Ok(pending) => pending,
             Err(EarlierPush::Applied(outcome)) => return Ok(outcome.spans),

@@ -138,8 +138,7 @@ impl World {
             let elapsed = Duration::from_millis(unix_ms.abs_diff(START_MS));
             self.read(Now { elapsed, unix_ms }).await;
             if let Some(node) = &self.node {
-                node.generator
-                    .advance_stream_clocks(&mut Default::default(), || Some(Instant::now()));
+                node.generator.advance_stream_clocks(Instant::now());
             }
             if unix_ms % 1_000 == 0 {
                 self.each_second(unix_ms).await;

@@ -1,3 +1,5 @@
+use std::thread;
+
 use model::{Clock, Push};
 use overrides::{Processor, TenantConfig};
 use prost::Message as _;
@@ -72,9 +74,7 @@ fn next_home(state: &TenantState) -> Instance {
 #[test]
 fn waiting_spans_from_streams_move_only_with_the_state() {
     let home = start();
-    home.positions
-        .lock()
-        .advance(&streams::Push::default(), &[], i64::MAX, i64::MAX);
+    home.with_positions(|it| it.advance(&streams::Push::default(), &[], i64::MAX, i64::MAX));
     push(&home, CLIENT, 3);
     assert_eq!(home.waiting_spans().export(|_| Some(1)).unwrap(), []);
     for state in [home.role().state(), home.role().become_helper().0] {
@@ -114,7 +114,8 @@ fn spans_beyond_the_limit_are_counted_and_only_a_stop_saves_them() {
 fn push_while_the_series_are_encoded_is_not_in_the_cut() {
     let home = start();
     push(&home, CLIENT, 1);
-    let cut = home.cut_while_paused(Purpose::File, || {
+    let cut = home.cut_with(home.locks.exclusive().pause(), Purpose::File, |paused| {
+        drop(paused);
         push(&home, SERVER, 1);
         // A lane of this age is merged by its next push.
         home.clock.set(NOW + 2_000_000_000);
