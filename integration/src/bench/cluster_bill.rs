@@ -23,9 +23,6 @@ const SECONDS_PER_MONTH: f64 = 2.63e6;
 /// The time until every tenant has its series and its copy.
 const WARM_UP: Duration = Duration::from_secs(45);
 
-/// The share of gossip that crosses zones: four of a node's five peers are in other zones.
-const GOSSIP_BETWEEN_ZONES: f64 = 0.8;
-
 /// The name of each load, the arguments of spangen for each distributor, and the target for the bytes of a span.
 const LOADS: [(&str, &str, u32); 3] = [
     (
@@ -108,9 +105,12 @@ async fn totals(nodes: &[Node]) -> anyhow::Result<Totals> {
     for node in nodes {
         let (usage, metrics) = (node.usage()?, node.metrics().await?);
         let calls = metrics.sum("spanmill_node_client_bytes_total", &[("zone", "other")]);
-        let gossip = metrics.sum("spanmill_ring_gossip_bytes_total", &[("direction", "sent")]);
+        let gossip = metrics.sum(
+            "spanmill_ring_gossip_sent_bytes_total",
+            &[("zone", "other")],
+        );
         totals.cpu_seconds += usage.cpu.as_secs_f64();
-        totals.zone_bytes += calls + gossip * GOSSIP_BETWEEN_ZONES;
+        totals.zone_bytes += calls + gossip;
         totals.resident_bytes += usage.resident;
     }
     Ok(totals)

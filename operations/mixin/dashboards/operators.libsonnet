@@ -112,9 +112,9 @@ function(config)
         g.graph('Members', 'Members of the ring by role and state: the largest number that any node sees.', 'none', [
           ['{{role}}: {{state}}', q.max('ring_members', 'role, state') + ' > 0'],
         ]) + g.width(8) + onlyInCluster,
-        g.graph('Traffic between nodes', 'Bytes per second, by purpose and by the zone of the other node. Clouds charge for traffic to another zone. Gossip goes to all zones.', 'Bps', [
+        g.graph('Traffic between nodes', 'Bytes per second, by purpose and by the zone of the other node. Clouds charge for traffic to another zone.', 'Bps', [
           ['{{purpose}}: {{zone}} zone', q.rate('node_client_bytes_total', 'purpose, zone')],
-          ['gossip', q.rate('ring_gossip_bytes_total', '', ['direction="sent"'])],
+          ['gossip: {{zone}} zone', q.rate('ring_gossip_sent_bytes_total', 'zone')],
         ]) + g.width(8) + onlyInCluster,
         g.graph('Memory', 'Resident memory as a share of the limit. Near the limit, a node rejects spans of the tenants that use most.', 'percentunit', [
           ['{{instance}}', memory],

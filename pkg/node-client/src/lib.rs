@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use http::HeaderValue;
 use lifecycle::{Shutdown, TaskGroup};
+use placement::Zone;
 use server::NodeAuthenticationConfig;
 use server::nodes::Contexts;
 
@@ -36,7 +37,6 @@ use self::connection::{Settings, Target};
 pub use self::error::CallError;
 use self::network::Tcp;
 pub use self::network::{Network, Stream};
-use self::traffic::Zone;
 pub use self::traffic::{Purpose, TrafficMetrics};
 
 /// Makes the connections of this node to others. Clones share the certificates and the compression contexts.

@@ -4,6 +4,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use placement::Zone;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use strum::IntoStaticStr;
@@ -34,16 +35,6 @@ pub enum Purpose {
     Queries,
 }
 
-/// The zone of another node, relative to that of this one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr)]
-#[strum(serialize_all = "snake_case")]
-pub(crate) enum Zone {
-    Same,
-    Other,
-    /// One of both has no zone.
-    Unknown,
-}
-
 /// The metrics of connections to other nodes.
 #[derive(Clone, Debug, Default)]
 pub struct TrafficMetrics {
@@ -62,18 +53,6 @@ impl Purpose {
         match self {
             Self::Pushes | Self::Homes | Self::Samples | Self::Kafka => true,
             Self::PushRecords | Self::Heartbeats | Self::Scrapes | Self::Queries => false,
-        }
-    }
-}
-
-impl Zone {
-    pub(crate) fn between(own: &str, other: &str) -> Self {
-        if own.is_empty() || other.is_empty() {
-            Self::Unknown
-        } else if own == other {
-            Self::Same
-        } else {
-            Self::Other
         }
     }
 }

@@ -13,6 +13,7 @@ mod shuffle_shard;
 #[cfg(test)]
 mod test_members;
 pub mod tokens;
+mod zone;
 
 pub use balancer::{Balancer, MeasuredTenant};
 pub use member::{DEAD, Member, MemberState, Role};
@@ -20,3 +21,4 @@ pub use node_report::{Assignment, Assignments, HomeChoice, NodeReport, TenantRep
 pub use placement::{MemberIndex, Placement};
 pub use placement_hash::placement_hash;
 pub use shuffle_shard::{Shard, ShardSettings};
+pub use zone::Zone;

@@ -1,6 +1,11 @@
 //! Metrics of the ring, all named `ring_*`.
 
-use placement::{DEAD, MemberState, Role};
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use placement::{DEAD, MemberState, Role, Zone};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -26,6 +31,9 @@ pub struct RingMetrics {
     gossip_datagrams: Family<Labels<1>, Counter>,
     gossip_bytes: Family<Labels<1>, Counter>,
     gossip_refused: Family<Labels<1>, Counter>,
+    gossip_sent_bytes: Family<Labels<1>, Counter>,
+    /// The zones of the members, by the address of their gossip.
+    zones: Arc<ArcSwap<HashMap<SocketAddr, Zone>>>,
 }
 
 /// Names and values of labels.
@@ -74,6 +82,11 @@ impl RingMetrics {
                 "gossip_refused",
                 "Datagrams that were received and rejected, by reason; of unknown_format only one in 16 is counted",
             ),
+            gossip_sent_bytes: registry.add(
+                "gossip_sent_bytes",
+                "Bytes of gossip datagrams that were sent, by the zone of their receiver: same, other or unknown",
+            ),
+            zones: Arc::default(),
         };
         for reason in FrameError::iter() {
             metrics.rejected(reason, 0);
@@ -81,8 +94,13 @@ impl RingMetrics {
         metrics
     }
 
-    pub(crate) fn sent(&self, bytes: usize) {
+    pub(crate) fn sent(&self, to: SocketAddr, bytes: usize) {
         self.gossip("sent", bytes);
+        let zone = self.zones.load().get(&to).copied();
+        let labels = [("zone", zone.unwrap_or(Zone::Unknown).into())];
+        self.gossip_sent_bytes
+            .get_or_create(&labels)
+            .inc_by(bytes as u64);
     }
 
     pub(crate) fn received(&self, bytes: usize) {
@@ -133,6 +151,17 @@ impl RingMetrics {
             }
         }
         self.desired_generators.set(gauge_value(desired_generators));
+        if let Some(own) = members.iter().find(|it| it.is_self) {
+            let zones = members
+                .iter()
+                .map(|it| (it.gossip_address, &*it.member.zone));
+            self.note_zones(&own.member.zone, zones);
+        }
+    }
+
+    fn note_zones<'a>(&self, own: &str, members: impl Iterator<Item = (SocketAddr, &'a str)>) {
+        let zones = members.map(|(address, zone)| (address, Zone::between(own, zone)));
+        self.zones.store(Arc::new(zones.collect()));
     }
 }
 
@@ -145,7 +174,11 @@ mod tests {
     fn exported_names_and_labels_are_stable() {
         let mut registry = telemetry::new_metrics_registry();
         let metrics = RingMetrics::register(&mut registry);
-        metrics.sent(100);
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        metrics.note_zones("a", [(address(1), "a"), (address(2), "b")].into_iter());
+        for port in 1..=3 {
+            metrics.sent(address(port), 100 * usize::from(port));
+        }
         metrics.received(50);
         metrics.rejected(FrameError::OtherCluster, 2);
         metrics.changes.inc();
@@ -163,7 +196,10 @@ mod tests {
             "spanmill_ring_duplicate_instance_id 1",
             "spanmill_ring_protocol 1",
             "spanmill_ring_members_with_other_settings 0",
-            "spanmill_ring_gossip_datagrams_total{direction=\"sent\"} 1",
+            "spanmill_ring_gossip_datagrams_total{direction=\"sent\"} 3",
+            "spanmill_ring_gossip_sent_bytes_total{zone=\"same\"} 100",
+            "spanmill_ring_gossip_sent_bytes_total{zone=\"other\"} 200",
+            "spanmill_ring_gossip_sent_bytes_total{zone=\"unknown\"} 300",
             "spanmill_ring_gossip_bytes_total{direction=\"received\"} 50",
             "spanmill_ring_gossip_refused_total{reason=\"other_cluster\"} 2",
             "spanmill_ring_gossip_refused_total{reason=\"forged\"} 0",

@@ -8,6 +8,7 @@ use axum::middleware::{Next, from_fn};
 use lifecycle::{Shutdown, TaskGroup};
 use model::TenantId;
 use parking_lot::Mutex;
+use placement::Zone;
 use server::grpc::call_routes;
 use server::nodes::Contexts;
 use server::{Listener, ServeOptions};
@@ -15,7 +16,6 @@ use tonic::Status;
 
 use super::*;
 use crate::network::Tcp;
-use crate::traffic::Zone;
 use crate::{GrpcClientConfig, NodeClient, Purpose, SendState};
 
 const PATH: &str = "/test/Push";

@@ -164,7 +164,7 @@ impl EncryptedSocket {
         }
         for datagram in self.encoder.encode(&message, header_ms)? {
             match self.socket.send_to(&datagram, to).await {
-                Ok(bytes) => self.shared.metrics.sent(bytes),
+                Ok(bytes) => self.shared.metrics.sent(to, bytes),
                 Err(error) => tracing::debug!(%to, %error, "cannot send gossip"),
             }
         }
