@@ -78,14 +78,9 @@ pub(crate) fn run(
 impl Generator {
     /// Runs the part of one round that follows event time, for tests that control the wall clock's collections.
     pub fn advance_stream_clocks(&self, now: Instant) {
-        let mut schedule = Schedule::default();
-        if self.tenants.stream_reports.is_used() {
-            schedule.update_tenants(&self.tenants, 0);
-            let generator = self.clone();
-            schedule.follow_event_time(&self.tenants, &move |tenant: &TenantId, due| {
-                generator.visit(tenant, due, now, |_| false);
-            });
-        }
+        let generator = self.clone();
+        let visit = move |tenant: &TenantId, due| generator.visit(tenant, due, now, |_| false);
+        Schedule::default().follow_event_time(&self.tenants, &visit);
     }
 }
 
@@ -154,7 +149,7 @@ impl Schedule {
         while now().is_some() && clock.corrected_millis() - now_ms < MAX_ROUND_MS {
             let batch_ms = clock.corrected_millis();
             let due = std::iter::from_fn(|| self.next_due(throttle, batch_ms)).take(BATCH);
-            let work = Vec::from_iter(due.map(|tenant| (tenant, DueWork::INTERVAL)));
+            let work = Vec::from_iter(due.map(|tenant| (tenant, DueWork::Interval)));
             if work.is_empty() {
                 break;
             }
@@ -171,8 +166,7 @@ impl Schedule {
         if now_ms.saturating_sub(self.checked_ms) >= check_interval_ms {
             self.checked_ms = now_ms;
             let work = self.instances.iter().filter_map(|(tenant, instance)| {
-                let due = instance.upgrade()?.due_each_second();
-                due.is_any().then(|| (tenant.clone(), due))
+                Some((tenant.clone(), instance.upgrade()?.due_each_second()?))
             });
             self.dispatch(work.collect(), &visit);
         }
@@ -209,6 +203,7 @@ impl Schedule {
         };
         let clock = &tenants.dependencies.clock;
         let started_ms = clock.corrected_millis();
+        self.update_tenants(tenants, started_ms);
         let watermarks = reports.watermarks(started_ms);
         let [last_ms, previous_ms] = self.event_rounds_ms;
         let (mut work, mut is_catching_up) = (Vec::new(), false);
@@ -226,9 +221,10 @@ impl Schedule {
                     && !before.is_forced()
                     && instance.stream_clock().time_ms() != before.time_ms()
             });
-            match due.is_any() {
-                true => work.push((tenant.clone(), due)),
-                false => instance.plan_sample(tenant, started_ms),
+            match due {
+                Some(due) => work.push((tenant.clone(), due)),
+                None if before.is_some() => instance.plan_sample(tenant, started_ms),
+                None => {}
             }
         }
         self.dispatch(work, visit);

@@ -23,7 +23,6 @@ mod warnings;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::processors::ProcessorKind;
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use diagnostics::{Activity, ActivityReport, InspectionReport};
 use model::{Clock, TenantId};
@@ -105,6 +104,7 @@ impl Instance {
         let aggregator = Aggregator::new(identity, config, registry, now_ms);
         let metrics = TenantMetrics::new(&dependencies.metrics, tenant);
         note_processors(&aggregator, &metrics);
+        let deduplicator = deduplicator.map(Arc::new);
         let collections = Collections {
             collector: CollectorState::new(&dependencies.clock),
             warnings: Warnings::new(),
@@ -313,13 +313,13 @@ impl Instance {
 
     /// Returns whether the instance can be removed once its samples are delivered. That requires that no span has come
     /// for `after`, every series has ended, no span waits for its counterpart, and deduplication would not recognize a
-    /// retry. The store must have its usage. Always `false` if `after` is zero.
+    /// retry. The store must have its usage. Always `false` if `after` is zero, and during a collection.
     pub(crate) fn may_retire(&self, after: Duration) -> bool {
         let Some(exclusive) = self.locks.try_exclusive() else {
             return false;
         };
         let (state, ingest) = (&exclusive.collections.collector, exclusive.ingest());
-        let deduplicator = ingest.deduplicator.as_ref();
+        let deduplicator = ingest.deduplicator.as_deref();
         !after.is_zero()
             && self.collector.is_unused_for(state, after)
             && self.registry().is_empty()

@@ -1,5 +1,6 @@
 //! The work for which the schedule visits a tenant. It may block, so it runs on the tenant's thread.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use model::TenantId;
@@ -13,32 +14,76 @@ impl Generator {
     pub(super) fn visit(
         &self,
         tenant: &TenantId,
-        mut due: DueWork,
+        due: DueWork,
         now: Instant,
         forget: impl Fn(&TenantId) -> bool,
     ) {
-        let (tenants, dependencies) = (&self.tenants, self.dependencies());
-        let Some(instance) = tenants.get(tenant) else {
+        let Some(instance) = self.tenants.get(tenant) else {
             return;
         };
-        if due.interval {
-            instance.update(&dependencies.overrides);
-            due.collection |= self.uses_wall_time(&instance);
+        match due {
+            DueWork::Interval => {
+                instance.update(&self.dependencies().overrides);
+                self.review_event_time(&instance);
+                if !instance.stream_clock().is_on() {
+                    self.collect_tenant(tenant, &instance, now);
+                }
+                self.retire_if_idle(tenant, instance, forget);
+            }
+            DueWork::Second => {
+                instance.waiting_spans().expire();
+                if instance.needs_new_labels() {
+                    self.collect_tenant(tenant, &instance, now);
+                }
+            }
+            DueWork::EventTime { expiry, collection } => {
+                if expiry {
+                    instance.waiting_spans().expire();
+                }
+                if collection {
+                    let begin_ms = instance.clock.corrected_millis();
+                    self.collect_tenant(tenant, &instance, now);
+                    let duration_ms = instance.clock.corrected_millis() - begin_ms;
+                    instance.stream_clock().note_collection_time(duration_ms);
+                }
+                // A delayed clock admits no later records until its next sample is planned, so this must not wait for
+                // the next round.
+                instance.plan_sample(tenant, instance.clock.corrected_millis());
+            }
         }
-        if due.expiry {
-            instance.waiting_spans().expire();
-        }
-        if due.collection {
-            self.collect_tenant(tenant, &instance, now);
-        }
-        // A delayed clock admits no later records until its next sample is planned, so this must not wait for the next
-        // round.
-        instance.plan_sample(tenant, instance.clock.corrected_millis());
+    }
 
+    /// Ends event time if the tenant no longer needs it, and reports its delay.
+    fn review_event_time(&self, instance: &Instance) {
+        instance.stop_unused_stream_clock(instance.clock.corrected_millis());
+        let reports = &self.tenants.stream_reports;
+        if instance.stream_clock().is_on() {
+            reports.note_use();
+        }
+        if reports.is_used() {
+            instance.metrics.kafka_delay(instance.delay_ms());
+        }
+    }
+
+    /// Collects a tenant. Its samples leave once its state is saved, or confirmed in a cluster.
+    fn collect_tenant(&self, tenant: &TenantId, instance: &Instance, now: Instant) {
+        match self.homes() {
+            Some(homes) => homes.collect(tenant, now),
+            None => instance.run_round(Some(CollectionKind::Periodic), None, &self.tenants),
+        }
+    }
+
+    fn retire_if_idle(
+        &self,
+        tenant: &TenantId,
+        instance: Arc<Instance>,
+        forget: impl Fn(&TenantId) -> bool,
+    ) {
+        let (tenants, dependencies) = (&self.tenants, self.dependencies());
         let may_retire = |it: &Instance| {
             it.may_retire(dependencies.retire_after) && tenants.outlet.is_delivered(tenant, it)
         };
-        let is_unused = due.interval && may_retire(&instance);
+        let is_unused = may_retire(&instance);
         // An instance is removed only if nothing else refers to it.
         drop(instance);
         // Checked again while no push can start, because one may have arrived since.
@@ -46,32 +91,5 @@ impl Generator {
             dependencies.metrics.tenants_retired.inc();
             tracing::debug!(%tenant, "removed an idle tenant from memory");
         }
-    }
-
-    /// Ends event time if the tenant no longer needs it, and reports its delay. Returns whether it has none.
-    fn uses_wall_time(&self, instance: &Instance) -> bool {
-        instance.stop_unused_stream_clock(instance.clock.corrected_millis());
-        let (reports, has_event_time) = (
-            &self.tenants.stream_reports,
-            instance.stream_clock().is_on(),
-        );
-        if has_event_time {
-            reports.note_use();
-        }
-        if reports.is_used() {
-            instance.metrics.kafka_delay(instance.delay_ms());
-        }
-        !has_event_time
-    }
-
-    /// Collects a tenant. Its samples leave once its state is saved, or confirmed in a cluster.
-    fn collect_tenant(&self, tenant: &TenantId, instance: &Instance, now: Instant) {
-        let begin_ms = instance.clock.corrected_millis();
-        match self.homes() {
-            Some(homes) => homes.collect(tenant, now),
-            None => instance.run_round(Some(CollectionKind::Periodic), None, &self.tenants),
-        }
-        let duration_ms = instance.clock.corrected_millis() - begin_ms;
-        instance.stream_clock().note_collection_time(duration_ms);
     }
 }

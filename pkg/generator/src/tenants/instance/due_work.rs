@@ -1,38 +1,27 @@
-//! The answer of a tenant to the schedule.
+//! The answer of a tenant's clocks to the schedule.
 
 use super::Instance;
 
-/// The work that a tenant needs now.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DueWork {
-    /// Whether an interval of the wall clock has passed. That applies new settings, removes an idle tenant, and
-    /// collects one without event time.
-    pub(crate) interval: bool,
-    /// Whether spans may have waited too long for their counterparts.
-    pub(crate) expiry: bool,
-    pub(crate) collection: bool,
-}
-
-impl DueWork {
-    pub(crate) const INTERVAL: Self = Self {
-        interval: true,
-        expiry: false,
-        collection: false,
-    };
-
-    pub(crate) fn is_any(self) -> bool {
-        self != Self::default()
-    }
+/// The reason for which the schedule visits a tenant.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DueWork {
+    /// An interval of the wall clock has passed. That applies new settings, collects a tenant without event time, and
+    /// removes an idle one.
+    Interval,
+    /// A second has passed, and the tenant has waiting spans or new external labels.
+    Second,
+    /// Event time has moved.
+    EventTime { expiry: bool, collection: bool },
 }
 
 impl Instance {
     /// Returns the work that cannot wait for the next interval. A quiet tenant has none. Takes no lock.
-    pub(crate) fn due_each_second(&self) -> DueWork {
-        DueWork {
-            interval: false,
-            expiry: !self.waiting_spans().is_empty(),
-            // Spans get the old external labels until a collection.
-            collection: self.is_home() && self.aggregator().has_outdated_labels(),
-        }
+    pub(crate) fn due_each_second(&self) -> Option<DueWork> {
+        (!self.waiting_spans().is_empty() || self.needs_new_labels()).then_some(DueWork::Second)
+    }
+
+    /// Returns whether spans get outdated external labels until the next collection.
+    pub(crate) fn needs_new_labels(&self) -> bool {
+        self.is_home() && self.aggregator().has_outdated_labels()
     }
 }

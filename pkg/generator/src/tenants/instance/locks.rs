@@ -3,12 +3,14 @@
 //! | Guard | Holder | Excludes |
 //! |---|---|---|
 //! | [`Ingest`], shared | everything that adds to the series | [`Paused`] |
-//! | [`Exclusive`] | a collection, an append, a cut, or a change of the settings or of the role | the others of these |
+//! | [`Exclusive`] | collections and all other users of their data, cuts, and changes of settings or roles | the others of these |
 //! | [`Paused`] | a cut or a new registry, for a moment | both |
 //!
 //! Only an [`Exclusive`] gives a [`Paused`], which fixes the order of the locks. Pushes never wait for a whole
 //! collection.
 
+use std::ops::Deref;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::warnings::Warnings;
 use crate::collection::CollectorState;
-use crate::push::deduplication::PushDeduplicator;
+use crate::push::deduplication::{EarlierPush, PushDeduplicator};
 
 /// How often and how long a cut waits for pushes in progress. New pushes block threads for I/O in the meantime.
 const PAUSE_ATTEMPTS: usize = 5;
@@ -26,6 +28,8 @@ const PAUSE_TIMEOUT: Duration = Duration::from_millis(20);
 pub(super) struct Locks {
     collections: Mutex<Collections>,
     ingest: RwLock<Ingest>,
+    /// That of [`Ingest`], only for look-ups.
+    deduplicator: Option<Arc<PushDeduplicator>>,
 }
 
 /// The data that no push touches.
@@ -39,7 +43,7 @@ pub(super) struct Collections {
 #[derive(Debug)]
 pub(super) struct Ingest {
     /// It is behind this lock so that a state has the hashes of exactly the pushes in its series.
-    pub(super) deduplicator: Option<PushDeduplicator>,
+    pub(super) deduplicator: Option<Arc<PushDeduplicator>>,
 }
 
 /// The guard of [`Collections`].
@@ -54,12 +58,24 @@ pub(super) struct Paused<'a> {
     ingest: RwLockWriteGuard<'a, Ingest>,
 }
 
+/// The data of pushes for the holder of an [`Exclusive`], while pushes go on.
+pub(super) struct Unpaused<'a>(RwLockReadGuard<'a, Ingest>);
+
+/// A guard that comes from an [`Exclusive`], as a cut needs.
+pub(super) trait CutGuard: Deref<Target = Ingest> {}
+
 impl Locks {
     pub(super) fn new(collections: Collections, ingest: Ingest) -> Self {
         Self {
             collections: Mutex::new(collections),
+            deduplicator: ingest.deduplicator.clone(),
             ingest: RwLock::new(ingest),
         }
+    }
+
+    /// Looks for an earlier copy of a request. It takes neither lock, because a rejection must not wait for a pause.
+    pub(super) fn find_earlier(&self, request: &[u8], now_ns: u64) -> Option<EarlierPush> {
+        self.deduplicator.as_ref()?.find_earlier(request, now_ns)
     }
 
     pub(super) fn ingest(&self) -> RwLockReadGuard<'_, Ingest> {
@@ -92,8 +108,8 @@ impl Locks {
 
 impl Exclusive<'_> {
     /// Shares the data of pushes with them. This never waits, because no other thread can pause them.
-    pub(super) fn ingest(&self) -> RwLockReadGuard<'_, Ingest> {
-        self.ingest.read()
+    pub(super) fn ingest(&self) -> Unpaused<'_> {
+        Unpaused(self.ingest.read())
     }
 
     /// Waits for the pushes in progress, and blocks new ones.
@@ -120,7 +136,19 @@ impl Exclusive<'_> {
     }
 }
 
-impl std::ops::Deref for Paused<'_> {
+impl CutGuard for Paused<'_> {}
+
+impl CutGuard for Unpaused<'_> {}
+
+impl Deref for Unpaused<'_> {
+    type Target = Ingest;
+
+    fn deref(&self) -> &Ingest {
+        &self.0
+    }
+}
+
+impl Deref for Paused<'_> {
     type Target = Ingest;
 
     fn deref(&self) -> &Ingest {

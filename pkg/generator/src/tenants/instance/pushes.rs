@@ -11,7 +11,7 @@ use processors::span_reading::{ProcessedPush, StoredSpans};
 use super::Instance;
 use super::locks::Ingest;
 use crate::push::aggregator::Aggregator;
-use crate::push::deduplication::{EarlierPush, PushDeduplicator};
+use crate::push::deduplication::EarlierPush;
 use crate::time::WallTime;
 
 /// `Retry-After` for a push while a copy of it is being applied: far longer than a push takes.
@@ -31,7 +31,8 @@ impl Instance {
     /// nothing was applied.
     pub(crate) fn push(&self, push: &Push) -> Result<PushOutcome, PushError> {
         let ingest = &*self.locks.ingest();
-        let Some(deduplicator) = self.deduplicator_for(ingest, push) else {
+        let deduplicator = ingest.deduplicator.as_ref();
+        let Some(deduplicator) = deduplicator.filter(|_| self.has_effect(push)) else {
             return self.apply(ingest, push, None);
         };
         let now = self.clock.unix_nanos();
@@ -55,23 +56,17 @@ impl Instance {
 
     /// Returns the outcome of an earlier copy of a push, without applying the push.
     pub(crate) fn find_earlier(&self, push: &Push) -> Option<EarlierPush> {
-        let ingest = &*self.locks.ingest();
-        let deduplicator = self.deduplicator_for(ingest, push)?;
-        let earlier = deduplicator.find_earlier(&push.request, self.clock.unix_nanos())?;
+        let request = self.has_effect(push).then_some(&push.request)?;
+        let earlier = self.locks.find_earlier(request, self.clock.unix_nanos())?;
         if let EarlierPush::Applied(outcome) = &earlier {
             self.count_duplicate(push, outcome);
         }
         Some(earlier)
     }
 
-    /// Returns `None` for a push that is neither counted nor stored: it cannot be applied twice.
-    fn deduplicator_for<'a>(
-        &self,
-        ingest: &'a Ingest,
-        push: &Push,
-    ) -> Option<&'a PushDeduplicator> {
-        let has_effect = !push.skip_metrics || stores_spans(&self.aggregator());
-        ingest.deduplicator.as_ref().filter(|_| has_effect)
+    /// Returns whether a push is counted or stored. Otherwise it cannot be applied twice.
+    fn has_effect(&self, push: &Push) -> bool {
+        !push.skip_metrics || stores_spans(&self.aggregator())
     }
 
     fn count_duplicate(&self, push: &Push, outcome: &PushOutcome) {

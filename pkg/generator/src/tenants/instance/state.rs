@@ -1,8 +1,6 @@
 //! A tenant's state as a consistent cut: series, hashes of pushes, positions in streams and the edge store, all
 //! after the same pushes. A single process saves it on disk, and a home sends it to another generator.
 
-use std::ops::Deref;
-
 use overrides::TenantConfig;
 use proto::cluster::{ExternalLabels, TenantState};
 use registry::{Registry, RestoreError, Snapshot, SnapshotHeader, SnapshotStats};
@@ -10,7 +8,7 @@ use streams::Positions;
 use telemetry::{Expected as _, error_chain};
 
 use super::Instance;
-use super::locks::{Ingest, Paused};
+use super::locks::{CutGuard, Paused};
 use crate::push::deduplication::PushDeduplicator;
 use crate::tenant_settings::{limits, pause_ms};
 use crate::time::CorrectedTime;
@@ -59,7 +57,7 @@ impl Instance {
     }
 
     /// Returns the state, which is exact if the guard is [`Paused`]. Passes the guard to `release` as early as possible.
-    pub(super) fn cut_with<G: Deref<Target = Ingest>>(
+    pub(super) fn cut_with<G: CutGuard>(
         &self,
         guard: G,
         purpose: Purpose,
@@ -67,7 +65,7 @@ impl Instance {
     ) -> Cut {
         let aggregator = self.aggregator.load_full();
         // Hashes come first. A hash without its spans would make a retry of that push get lost.
-        let pushes = guard.deduplicator.as_ref().map(PushDeduplicator::export);
+        let pushes = guard.deduplicator.as_deref().map(PushDeduplicator::export);
         let positions = self.with_positions(|it| it.export()).unwrap_or_default();
         let usage = self.usage.export();
         let header = self.snapshot_header(aggregator.processors.labelling_hash());
@@ -127,8 +125,7 @@ impl Instance {
         header: &SnapshotHeader,
         state: &TenantState,
     ) {
-        self.with_positions(|it| *it = Positions::import(&state.positions))
-            .expected();
+        self.with_positions(|it| *it = Positions::import(&state.positions));
         self.usage.continue_from(&state.usage);
         // The clock comes before the steps below, because they use the tenant's time.
         self.resume_stream_clock(&mut paused.collections.collector, state);

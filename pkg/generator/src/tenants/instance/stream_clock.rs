@@ -111,9 +111,9 @@ impl Instance {
         watermarks: &Watermarks<'_>,
         round_ms: i64,
         now_ms: i64,
-    ) -> DueWork {
+    ) -> Option<DueWork> {
         if !self.stream_clock().is_on() {
-            return DueWork::default();
+            return None;
         }
         // Readers need one round to use a new window, so a step takes two. Rounds do not wait for a slow tenant.
         let min_step_ms = 4 * round_ms.max(self.stream_clock().collection_time_ms());
@@ -125,22 +125,16 @@ impl Instance {
             clock.advance(watermark, min_step_ms, now_ms);
             *clock
         };
-        let Some(clock) = self.stream_clock().update(advance) else {
-            return DueWork::default();
-        };
-        let Some(time_ms) = clock.time_ms() else {
-            return DueWork::default();
-        };
+        let clock = self.stream_clock().update(advance)?;
+        let time_ms = clock.time_ms()?;
         if before_ms.is_none() {
             self.begin_event_time(time_ms, watermarks.first_ms, now_ms);
         }
-        DueWork {
-            interval: false,
-            // The usual expiry, once a second, would leave minutes of a backlog in the edge store.
-            expiry: before_ms.is_some_and(|it| it / 1_000 != time_ms / 1_000)
-                && !clock.is_live(now_ms),
-            collection: clock.is_due() && !self.waits_for_query_metrics(time_ms, now_ms),
-        }
+        // The usual expiry, once a second, would leave minutes of a backlog in the edge store.
+        let expiry =
+            before_ms.is_some_and(|it| it / 1_000 != time_ms / 1_000) && !clock.is_live(now_ms);
+        let collection = clock.is_due() && !self.waits_for_query_metrics(time_ms, now_ms);
+        (expiry || collection).then_some(DueWork::EventTime { expiry, collection })
     }
 
     /// Chooses the time of the next sample if necessary. Records up to that time can then count.

@@ -152,11 +152,13 @@ impl RoleHandle<'_> {
         let Self(instance) = self;
         let registry =
             Registry::for_increments(helper_limits(&instance.config()), instance.max_lanes);
+        // The role comes first, so that the registry of a helper never belongs to a home.
+        instance
+            .role
+            .store(Arc::new(Role::Helper(Helper::default())));
         instance.replace_registry(paused, registry);
-        instance.role.store(Arc::new(Role::Helper(Helper {
-            taken_updates: instance.registry().updates().into(),
-            ..Helper::default()
-        })));
+        let updates = instance.registry().updates();
+        instance.with_helper(|it| it.taken_updates.store(updates, Ordering::Relaxed));
     }
 
     /// Ends series that a cluster of `64d62cf` has saved, and becomes a helper. They had a label with the id of

@@ -45,7 +45,10 @@ struct Totals {
 impl Cluster {
     fn new() -> Self {
         let tenant = TenantId::parse("acme").unwrap();
-        let dependencies = dependencies(settings(0), &Clock::manual(NOW));
+        let dependencies = Dependencies {
+            max_lanes: 2,
+            ..dependencies(settings(0), &Clock::manual(NOW))
+        };
         let instances = [Registry::new, Registry::for_increments].map(|registry| {
             let seed = Some(ClusterSeed::from_text("cluster"));
             let deduplicator = Some(PushDeduplicator::new(Default::default(), seed));
@@ -76,13 +79,13 @@ impl Cluster {
         }
     }
 
-    fn push(&self, number: u64) {
+    fn push(&self, number: u64, instance: u64) {
         let push = Push {
             tenant: self.tenant.clone(),
             request: request(PUSHED, number),
             skip_metrics: false,
         };
-        until(|| self.instances[number as usize % 2].push(&push).is_ok());
+        until(|| self.instances[instance as usize % 2].push(&push).is_ok());
     }
 
     /// Offers a record to both instances until one has counted it.
@@ -140,11 +143,8 @@ impl Cluster {
 
     /// Checks that a state has exactly the records before its position, from which readers continue after a crash.
     fn check_cut(&self, state: &TenantState) {
-        let (registry, header) = self.instances[0].role().restore(state).unwrap();
-        let (mut totals, after_ms) = (
-            Totals::default(),
-            header.last_sample_ms.max(header.saved_ms),
-        );
+        let registry = self.instances[0].role().registry_of(state).unwrap();
+        let (mut totals, after_ms) = (Totals::default(), ((NOW + MINUTE) / 1_000_000) as i64);
         let collection = registry::Collection {
             now_ms: after_ms + 3,
             zero_ms: after_ms + 1,
@@ -204,8 +204,8 @@ fn request(service: &str, number: u64) -> Bytes {
 fn forall_orders_of_threads_each_span_counts_once() {
     let operations: [fn(&Cluster, u64, &mut StdRng); 7] = [
         // Two clients send the same pushes, so a retry can meet its original.
-        |cluster, step, _| cluster.push(step),
-        |cluster, step, _| cluster.push(step),
+        |cluster, step, _| cluster.push(step, step),
+        |cluster, step, _| cluster.push(step, step),
         |cluster, step, random| {
             cluster.read(step);
             cluster.read(random.random_range(0..=step));
@@ -236,6 +236,10 @@ fn forall_orders_of_threads_each_span_counts_once() {
             }
         });
 
+        // The states tell both instances of all pushes, so a retry may go to the other one.
+        cluster.hand_over();
+        cluster.hand_over();
+        (0..STEPS).for_each(|number| cluster.push(number, number + 1));
         cluster.send_increments();
         let totals = cluster.collect(cluster.home_and_helper().0);
         let counted = [PUSHED, RECORDED].map(|service| totals.of(service));
