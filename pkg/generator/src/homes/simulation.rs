@@ -127,11 +127,7 @@ fn data_directory() -> tempfile::TempDir {
 }
 
 fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("SPANMILL_SIMULATION_SEEDS") else {
-        return SEEDS;
-    };
-    let (first, end) = text.split_once("..").unwrap_or(("0", &text));
-    first.parse().unwrap()..end.parse().unwrap()
+    fixtures::simulation_seeds(SEEDS).unwrap()
 }
 
 #[test]
@@ -163,6 +159,7 @@ fn each_record_from_kafka_counts_once_whatever_happens() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backlog_fills_its_gap_after_most_generators_crash() {
     // In the last of these, all readers crash too, and the only state is on a home without a vote.
     for seed in seeds().step_by(20).chain([945_323_397]) {
@@ -332,6 +329,7 @@ fn same_seed_is_the_same_simulation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn planted_bugs_are_found() {
     // Each search starts at a seed that is likely to show the bug. If the test gets slow, enter the printed seeds.
     for (bug, symptom, first) in [

@@ -73,10 +73,13 @@ fn gauge(shop: &Shop) -> Named {
 /// Stages each situation after 150 s with the `usual` faults. The verdict must be right after 90 s, stay
 /// so, and end after the faults. No other service may be named at any time.
 fn check(usual: &[Fault], configure: fn(&mut TenantConfig), situations: &[Situation]) {
-    let seeds = std::env::var("SPANMILL_VERDICT_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
+    let seeds = match std::env::var("SPANMILL_VERDICT_SEEDS") {
+        Ok(count) => 0..count.parse().unwrap(),
+        Err(_) => fixtures::default_seeds(0..4),
+    };
     let mut wrong = Vec::new();
     for situation in situations {
-        for seed in 0..seeds {
+        for seed in seeds.clone() {
             let mut shop = Shop::new(seed, configure);
             if let Err(step) = stage(&mut shop, usual, situation) {
                 wrong.push(format!(
