@@ -7,6 +7,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use lifecycle::durable_files::Replacement;
+
 const FILE: &str = "running";
 
 /// The time after a start, or after its quarantine, from which a crash does not belong to a crash loop.
@@ -72,11 +74,9 @@ pub fn record_start(directory: &Path, now_ms: u64) -> Option<Duration> {
             last_ms: now_ms,
             longest_ms: 0,
         });
+    let text = format!("{} {now_ms} {}\n", starts.count, starts.longest_ms);
     // Without the file, the next start only counts as the first.
-    let _ = fs::write(
-        path,
-        format!("{} {now_ms} {}\n", starts.count, starts.longest_ms),
-    );
+    let _ = Replacement::of(&path).syncs(false).write(text.as_bytes());
     let quarantine = starts.quarantine()?;
     tracing::warn!(
         crashes = starts.count - 1,
