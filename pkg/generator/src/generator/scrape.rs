@@ -171,7 +171,7 @@ impl ScrapeTarget {
     /// the state that older ones have shown their values.
     fn zeros_after_ms(&self, scraper: &Scraper, group: u64) -> i64 {
         let (instance, marks) = (&self.instance, &self.instance.scrape_marks);
-        // Without a mark, it may have seen older series at a previous home of an earlier version.
+        // A state that 0.1.0 has saved can lack the mark, although the scraper has seen older series.
         let unknown = || scraper.first_ms.max(instance.role().home_since_ms() - 1);
         let after_ms = marks
             .get(group)

@@ -19,9 +19,6 @@ pub(super) struct SharedTargets {
     confirmed: u64,
     sent: u64,
     received: u64,
-    /// Whether the helper has sent queues or databases to that home, and whether the home has.
-    has_sent_names: bool,
-    has_received_names: bool,
 }
 
 impl SharedTargets {
@@ -41,7 +38,6 @@ impl SharedTargets {
         // Read before the export, so that a change in between is sent with the next increments.
         self.sent = helper.learned_targets().version();
         if self.sent != self.confirmed {
-            self.has_sent_names |= helper.learned_targets().has_bounded_names();
             increments.learned = helper.learned_targets().export();
         }
         increments.learned_version = self.received;
@@ -50,11 +46,7 @@ impl SharedTargets {
     /// Takes the targets from the answer of a home that has accepted increments.
     pub(super) fn take(&mut self, helper: &Instance, answer: &HomeAnswer) {
         (self.confirmed, self.received) = (self.sent, answer.learned_version);
-        self.has_received_names |= helper.learned_targets().import(&answer.learned);
-        // A home of an earlier version ignores names. It has no bound, and the helper cannot know which series it has.
-        if self.has_sent_names && !self.has_received_names {
-            helper.learned_targets().suspend_bound();
-        }
+        helper.learned_targets().import(&answer.learned);
     }
 }
 
@@ -191,14 +183,6 @@ mod tests {
         home.update(&Overrides::fixed(config));
         assert_eq!(call(&home, "crm", "bcdez1"), "Xz");
         assert_eq!(call(&home, "mail", "a1"), "a");
-    }
-
-    #[test]
-    fn helper_of_an_earlier_home_has_no_limit_on_databases() {
-        let helper = start(1);
-        assert_eq!(call(&helper, "web", "a"), "a");
-        meet(&helper, |_| HomeAnswer::default());
-        assert_eq!(call(&helper, "crm", "abc"), "abc");
     }
 
     #[test]

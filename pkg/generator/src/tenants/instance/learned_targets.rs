@@ -22,22 +22,12 @@ impl LearnedTargets<'_> {
         self.0.aggregator().edges.learned().into()
     }
 
-    /// Returns whether they include any queue or database.
-    pub(crate) fn has_bounded_names(self) -> bool {
-        self.0.aggregator().edges.has_bounded_names()
-    }
-
-    /// Lets all queues and databases have their own names, as they have on a home of an earlier version.
-    pub(crate) fn suspend_bound(self) {
-        let now_ms = self.0.corrected_tenant_time().ms();
-        self.0.aggregator().edges.suspend_bound(now_ms);
-    }
-
-    /// Adds those of the home or of a state. Returns whether they include any queue or database.
-    pub(crate) fn import(self, bytes: &[u8]) -> bool {
+    /// Adds those of the home or of a state.
+    pub(crate) fn import(self, bytes: &[u8]) {
         let aggregator = self.0.aggregator();
-        let rules = aggregator.edge_rules().filter(|_| !bytes.is_empty());
-        rules.is_some_and(|rules| self.log_damage(aggregator.edges.learn(bytes, rules)))
+        if let Some(rules) = aggregator.edge_rules().filter(|_| !bytes.is_empty()) {
+            self.log_damage(aggregator.edges.learn(bytes, rules));
+        }
     }
 
     /// Adds those of a helper.
@@ -49,12 +39,11 @@ impl LearnedTargets<'_> {
     }
 
     /// Only logs damaged targets, because calls teach them again.
-    fn log_damage(self, has_names: Result<bool, RestoreError>) -> bool {
-        has_names.unwrap_or_else(|error| {
+    fn log_damage(self, result: Result<(), RestoreError>) {
+        if let Err(error) = result {
             let aggregator = self.0.aggregator();
             let (tenant, error) = (&aggregator.identity.tenant, error_chain(&error));
             tracing::warn!(%tenant, %error, "cannot read learned targets, unpaired calls lead to external nodes until new calls are paired");
-            false
-        })
+        }
     }
 }

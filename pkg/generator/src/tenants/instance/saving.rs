@@ -68,7 +68,7 @@ impl Instance {
         if is_due && !self.has_positions() && self.clock.state() == ClockState::Trusted {
             self.run_round(Some(CollectionKind::Periodic), None, tenants);
         } else if !has_file {
-            // The files of an earlier version are gone, and a crash may come before the first collection.
+            // The files of the first or second 0.1.0 are gone, and a crash may come before the first collection.
             self.run_round(None, None, tenants);
         }
     }
@@ -122,7 +122,7 @@ impl Instance {
         let is_saved = files.saved.is_some() && files.valid.is_some();
         if is_saved {
             let directory = state_dir.of(&self.aggregator().identity.tenant);
-            // Only earlier versions read these parts, after a downgrade. Without them, their counters begin at 0.
+            // The first and second 0.1.0 need these parts to continue the counters after a downgrade.
             let _ = directory.write(StateFile::Registry, &series);
             let _ = self.waiting_spans().save_file(&directory);
         }

@@ -57,8 +57,6 @@ pub(crate) struct Knowledge {
     /// The names in series of messages and virtual nodes that existed before the bound applied. Each gets a place with
     /// its first call, even beyond the bound. Some are services: an edge does not say which of its sides has no spans.
     exempt: NodeNames,
-    /// When the store that decides last showed that it bounds no names, in milliseconds since the Unix epoch.
-    pub(crate) suspended_ms: Option<i64>,
     /// The key of the settings by which queues, databases and peers were last renamed. `None` until the rules of
     /// relabelling change.
     pub(crate) renamed_by: Option<LaneKey>,
@@ -86,8 +84,6 @@ impl Knowledge {
         self.servers.maintain(now_ms);
         self.peers.maintain(now_ms);
         self.exempt.maintain(now_ms);
-        self.suspended_ms
-            .take_if(|since_ms| since_ms.abs_diff(now_ms) >= UNUSED_MS);
         self.parents.maintain(now_ms);
     }
 
@@ -130,7 +126,7 @@ impl Knowledge {
 
     /// Returns `bound`, unless a name is exempt from it.
     fn bound_for(&self, name: &str, bound: Bound) -> Bound {
-        let is_exempt = self.suspended_ms.is_some() || self.exempt.all().contains_key(name);
+        let is_exempt = self.exempt.all().contains_key(name);
         if is_exempt { Bound::NONE } else { bound }
     }
 
@@ -142,7 +138,6 @@ impl Knowledge {
         either_side: &BTreeSet<String>,
         now_ms: i64,
     ) {
-        self.suspended_ms = None;
         let is_own = |name: &&str| *name != OTHER_NODE && !self.servers.all().contains_key(*name);
         for name in databases.iter().map(String::as_str).filter(is_own) {
             self.queues_and_databases
@@ -248,8 +243,7 @@ impl Knowledge {
         writer.finish().map(|_| ())
     }
 
-    /// Adds what [`write`](Self::write) has written, here or on another generator. Returns whether that has queues,
-    /// databases or peers.
+    /// Adds what [`write`](Self::write) has written, here or on another generator.
     ///
     /// # Errors
     ///
@@ -259,15 +253,14 @@ impl Knowledge {
         input: impl BufRead,
         source: Source,
         [external_nodes, bound]: [Bound; 2],
-    ) -> Result<bool, RestoreError> {
+    ) -> Result<(), RestoreError> {
         let mut other = Self::default();
         self.read(input, external_nodes, &mut other)?;
         if !other.has_bounded_names() {
-            return Ok(false);
+            return Ok(());
         }
         match source {
             Source::Authoritative => {
-                self.suspended_ms = None;
                 self.exempt.adopt(&other.exempt, Bound::NONE);
                 self.queues_and_databases
                     .adopt(&other.queues_and_databases, bound);
@@ -287,7 +280,7 @@ impl Knowledge {
                 }
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Adds the records before the end to itself, and those after it to `names`.

@@ -204,16 +204,6 @@ impl EdgeStore {
         self.period.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns whether it knows any queue, database or peer.
-    pub fn has_bounded_names(&self) -> bool {
-        self.knowledge.lock().has_bounded_names()
-    }
-
-    /// Lets all queues, databases and peers have their own names: for 15 minutes, or until it learns authoritative names.
-    pub fn suspend_bound(&self, now_ms: i64) {
-        self.knowledge.lock().suspended_ms = Some(now_ms);
-    }
-
     /// Returns the settings that have kept a node from having its own name, each with the time since the last such call.
     pub fn reached_limits(&self, now_ms: i64) -> Vec<(&'static str, Duration)> {
         let knowledge = self.knowledge.lock();

@@ -273,12 +273,12 @@ impl EdgeStore {
     }
 
     /// Adds what the store that decides has [`learned`](Self::learned), or what a state has. Its queues and databases take
-    /// precedence over those of this store. Returns whether it has any.
+    /// precedence over those of this store.
     ///
     /// # Errors
     ///
     /// [`RestoreError`] if the bytes are damaged.
-    pub fn learn(&self, input: impl BufRead, rules: &EdgeRules) -> Result<bool, RestoreError> {
+    pub fn learn(&self, input: impl BufRead, rules: &EdgeRules) -> Result<(), RestoreError> {
         (self.knowledge.lock()).merge(input, Source::Authoritative, rules.bounds())
     }
 
@@ -291,7 +291,7 @@ impl EdgeStore {
         &self,
         input: impl BufRead,
         rules: &EdgeRules,
-    ) -> Result<bool, RestoreError> {
+    ) -> Result<(), RestoreError> {
         (self.knowledge.lock()).merge(input, Source::Proposed, rules.bounds())
     }
 

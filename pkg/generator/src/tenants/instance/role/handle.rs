@@ -161,7 +161,7 @@ impl RoleHandle<'_> {
         instance.with_helper(|it| it.taken_updates.store(updates, Ordering::Relaxed));
     }
 
-    /// Ends series that a cluster of `64d62cf` has saved, and becomes a helper. They had a label with the id of
+    /// Ends series that a cluster of the first 0.1.0 has saved, and becomes a helper. They had a label with the id of
     /// this generator, and other generators have their own, so they cannot continue.
     pub(crate) fn end_series_of_this_generator(self, saved: CorrectedTime) {
         let Self(instance) = self;

@@ -121,15 +121,6 @@ fn name_that_only_a_helper_uses_keeps_its_place() {
 }
 
 #[test]
-fn bound_is_suspended_until_a_home_sends_names() {
-    let (mut home, mut helper) = (Knowledge::default(), Knowledge::default());
-    helper.suspended_ms = Some(0);
-    assert_eq!(admitted(&mut helper, "abc", 0), "abc");
-    exchange(&mut home, &mut helper);
-    assert_eq!(admitted(&mut helper, "abcd", 0), "ab");
-}
-
-#[test]
 fn restored_names_take_a_place_only_with_their_first_call() {
     let mut knowledge = Knowledge::default();
     knowledge
