@@ -154,7 +154,8 @@ impl Gossip {
                 publish(chitchat, &state, &gate);
             })
             .await;
-        if self.shared.has_others() {
+        // A node behind a closed gate has no members, but gossip would still pass it on as dead.
+        if self.shared.has_others() || gate.is_closed() {
             sleep(self.settings.interval * LEAVING_ROUNDS).await;
         }
         if let Err(error) = handle.shutdown().await {

@@ -117,7 +117,9 @@ impl VersionGate {
             false => all(Sighting::Old).filter(may_run).count(),
         };
         let knows_all = heard(Sighting::Neutral) > 0 && heard(Sighting::Unknown) == 0;
-        self.position = if is_in_probation && old > passed {
+        // Half of a cluster can restart at once. A single old node is more likely a stray one.
+        let is_outnumbered = old > passed || is_open && old == passed && old > 1;
+        self.position = if is_in_probation && is_outnumbered {
             Position::Closed
         } else if !is_in_probation || passed > 0 || knows_all {
             Position::Open
@@ -212,5 +214,7 @@ mod tests {
         assert_eq!(positions(Open, &[Old], &[Old; 3], true), [Open]);
         assert_eq!(positions(Open, &[Old; 3], &[], false), [Open]);
         assert_eq!(positions(Open, &[Old; 3], &[], true), [Open, Closed]);
+        let half = [Passed, Old, Old];
+        assert_eq!(positions(Open, &half, &[], true), [Open, Closed]);
     }
 }

@@ -12,7 +12,7 @@ use registry::binary_format::{BlockReader, BlockWriter, RestoreError};
 
 use super::label_writing::NAMELESS_QUEUE;
 use super::learned_targets::{LearnedTargets, Target};
-use super::node_names::{Bound, Naming, NodeNames, UNUSED_MS};
+use super::node_names::{Bound, Naming, NodeNames};
 use super::parent_history::ParentHistories;
 use crate::service_graphs::OTHER_NODE;
 use crate::service_graphs::pair::edge::Connection;

@@ -6,7 +6,7 @@ use hashbrown::HashMap;
 use crate::service_graphs::store::side_labels::{SharedLabels, SideLabels};
 
 /// How long a name without calls keeps its place, in milliseconds: the default of `stale_duration`.
-pub(super) const UNUSED_MS: u64 = 15 * 60_000;
+const UNUSED_MS: u64 = 15 * 60_000;
 
 /// How often other generators hear that a name is still in use, in milliseconds. They would free its place otherwise.
 const RENEWAL_MS: i64 = 5 * 60_000;
