@@ -252,7 +252,7 @@ soak-tenants: test-programs $(if $(PROGRAMS),,dist-programs) ## Measure how much
 simulate: SIMULATION_SEEDS ?= 500..5000
 simulate: ## Simulate clusters with SIMULATION_SEEDS (500..5000).
 	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-node -p spanmill-ring \
-	  --test simulation -- --include-ignored --nocapture every_
+	  --test simulation -- --include-ignored --nocapture every_ whatever_happens
 	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-generator --lib -- --include-ignored whatever_happens
 
 # Package and target.

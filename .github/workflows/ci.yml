@@ -28,9 +28,6 @@ jobs:
       volumes:
         - /usr/local/lib/android:/unused/android
         - /usr/share/dotnet:/unused/dotnet
-    env:
-      # Each commit is built once.
-      CARGO_INCREMENTAL: "0"
     steps:
       # A runner may have only 14 GB free, for the build, the tools and the data of the tests.
       - name: Free disk space

@@ -31,7 +31,8 @@ sed -n '/^spanmill-.*opt-level = 1/d; /^\[profile.dev/,$p' "$repository/Cargo.to
 grep -rlZF --include='*.rs' 'env!("CARGO_PKG_VERSION")' cmd pkg |
   xargs -0 sed -i "s/env!(\"CARGO_PKG_VERSION\")/\"$version\"/g"
 cargo update --quiet --workspace
-tests=(--test json_corpus)
+tests=()
+[ ! -e pkg/otlp/tests/json_corpus.rs ] || tests+=(--test json_corpus)
 [ ! -e pkg/proto/tests/generated.rs ] || tests+=(--test generated)
 SPANMILL_COMMIT=$commit cargo build --locked --target-dir "$target" --workspace --bin spanmill "${tests[@]}"
 mv "$target/debug/spanmill" "$release/spanmill"

@@ -137,6 +137,7 @@ fn levels_and_lists_are_read_and_nonsense_is_named() {
 }
 
 #[test]
+#[ignore = "replaces the panic hook of the process"]
 fn panics_become_events() {
     let hook = std::panic::take_hook();
     log_panics();
