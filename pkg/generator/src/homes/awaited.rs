@@ -8,6 +8,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use homes::limits::MAX_CLOCK_LEAD_MS;
+use lifecycle::durable_files::Replacement;
 use placement::{Member, MemberState, Placement};
 
 use super::Homes;
@@ -24,10 +25,13 @@ const NO_WAIT: &str = "+";
 /// The other generators at the last planned stop. They may have saved the states of tenants.
 #[derive(Debug)]
 pub(super) struct Awaited {
+    /// The content of the file.
+    text: String,
+    /// Those that have not returned yet.
     generators: Vec<String>,
     /// The time of the stop, in milliseconds since the Unix epoch.
     stopped_ms: u64,
-    /// The time of the first tick.
+    /// The time of the first quorum. Before it, this generator may wait for the old cluster to stop.
     since: Option<Instant>,
 }
 
@@ -48,7 +52,21 @@ impl Homes {
             stopped_ms: lines.next().and_then(|line| line.parse().ok()).unwrap_or(0),
             generators: lines.map(str::to_owned).collect(),
             since: None,
+            text,
         });
+    }
+
+    /// Writes the list back if the wait is not over, as after a start beside a running cluster of 0.1.0.
+    pub(super) fn keep_awaited_generators(&self, state_dir: &StateDir) {
+        let Some(awaited) = &*self.state.awaited.lock() else {
+            return;
+        };
+        let path = state_dir.path().join(GENERATORS_FILE);
+        let written = fs::create_dir_all(state_dir.path())
+            .and_then(|()| Replacement::of(&path).write(awaited.text.as_bytes()));
+        if let Err(error) = written {
+            tracing::warn!(%error, "cannot save the list of generators; start all generators together, or counters may begin at 0");
+        }
     }
 
     /// Returns whether it must not become a home yet.
@@ -57,13 +75,18 @@ impl Homes {
         let members = placement.members().iter();
         let others = members.filter(|member| view.peers.contains_key(&*member.id));
         let mut awaited = self.state.awaited.lock();
-        awaited.take_if(|awaited| awaited.is_over(others, now));
+        awaited.take_if(|awaited| awaited.is_over(others, view.own.has_quorum, now));
         awaited.is_some()
     }
 }
 
 impl Awaited {
-    fn is_over<'a>(&mut self, others: impl Iterator<Item = &'a Member>, now: Instant) -> bool {
+    fn is_over<'a>(
+        &mut self,
+        others: impl Iterator<Item = &'a Member>,
+        has_quorum: bool,
+        now: Instant,
+    ) -> bool {
         let alive: Vec<_> = others.filter(|other| other.is_alive).collect();
         // A generator that has run since before the stop has taken the states of those that stopped. Its incarnation is
         // the time of its start, but by another clock.
@@ -77,7 +100,10 @@ impl Awaited {
         // One that is about to stop counts, too: it waits for this one to take its tenants.
         self.generators
             .retain(|id| alive.iter().all(|other| *other.id != **id));
-        let is_late = now.duration_since(*self.since.get_or_insert(now)) >= MAX_WAIT_FOR_GENERATORS;
+        self.since = self.since.or(has_quorum.then_some(now));
+        let is_late = self
+            .since
+            .is_some_and(|since| now >= since + MAX_WAIT_FOR_GENERATORS);
         if is_late && !self.generators.is_empty() {
             tracing::warn!(
                 generators = self.generators.join(", "),

@@ -78,3 +78,20 @@ fn list_of_generators_lets_counters_continue_if_their_home_starts_last() {
         }
     }
 }
+
+#[test]
+fn generator_without_a_quorum_keeps_its_list_of_generators() {
+    let directory = super::data_directory();
+    let mut cluster = Cluster::new(0, Options::default(), directory.path());
+    (0..4).for_each(|number| cluster.start(number));
+    cluster.wait(10_000);
+    cluster.stop(&GENERATORS);
+    cluster.nodes[3].save_generators(cluster.now_ms);
+    let path = cluster.nodes[3].directory.join("state/generators");
+    let list = fs::read_to_string(&path).unwrap();
+    cluster.start(3);
+    assert!(!path.exists());
+    cluster.wait(70_000);
+    cluster.stop(&[3]);
+    assert_eq!(fs::read_to_string(&path).unwrap(), list);
+}
