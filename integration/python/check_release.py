@@ -42,8 +42,12 @@ class Repository(unittest.TestCase):
 
     def test_releases_go_by_their_commits_and_have_upgrade_tests(self):
         releases = re.search(r"^RELEASES := (.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)[1].split()
-        tests = (ROOT / "integration/tests/cluster/upgrade.rs").read_text()
-        self.assertEqual(releases, re.findall(r"fn upgrade_from_([0-9a-f]{8})_and_back", tests))
+        tests = ROOT / "integration/tests/cluster"
+        # Clusters of 0.1.0 do not mix with this version, so they upgrade after a full stop.
+        stopped = re.findall(r"fn stopped_cluster_of_([0-9a-f]{8})_is", (tests / "upgrade/from_0_1.rs").read_text())
+        rolling = re.findall(r"fn upgrade_from_([0-9a-f]{8})_and_back", (tests / "upgrade.rs").read_text())
+        self.assertEqual(releases, stopped + rolling)
+        self.assertIn(releases[-1], rolling)
 
     def test_fixtures_of_releases_are_unchanged(self):
         advice = "users have files with these bytes: restore the fixture, and give the new format a new version"
