@@ -1,4 +1,4 @@
-//! What `cargo install` and plain `cargo test` build.
+//! Checks which crates `cargo install` and plain `cargo test` build.
 
 use std::collections::BTreeSet;
 use std::process::Command;

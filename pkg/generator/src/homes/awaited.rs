@@ -27,7 +27,7 @@ const NO_WAIT: &str = "+";
 pub(super) struct Awaited {
     /// The content of the file.
     text: String,
-    /// Those that have not returned yet.
+    /// The ids of the generators that have not returned yet.
     generators: Vec<String>,
     /// The time of the stop, in milliseconds since the Unix epoch.
     stopped_ms: u64,
