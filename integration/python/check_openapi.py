@@ -74,6 +74,9 @@ def check_changes():
     call("changeOverrides", 400, {"settings": {"unknown": 1}})
     call("rollBackOverrides", 404, {"version": 99})
     call("rollBackOverrides", 200, {})
+    call("changeOverrides", 200, {**change, "name": "sale"})
+    call("changeOverrides", 409, {"settings": dimension, "name": "sale"})
+    assert call("undoChange", 200, {"name": "sale"})["of_version"]
 
 
 def check_reads():

@@ -16,6 +16,7 @@ use spanmill_integration::{Spanmill, eventually, python};
 mod accounts;
 mod cluster;
 mod people;
+mod rollouts;
 mod store_faults;
 mod usage;
 

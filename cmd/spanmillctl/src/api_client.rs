@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use api::problems::ProblemsResponse;
 use api::tenants::TenantsResponse;
+use futures_util::stream::{self, StreamExt as _};
 use model::TenantId;
 use reqwest::header::{CONTENT_TYPE, IF_MATCH};
 use reqwest::{Client, StatusCode, Url};
@@ -39,6 +40,9 @@ const TOKEN: &str = "SPANMILL_TOKEN";
 
 /// The timeout of a usual request.
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The number of concurrent requests. All operators share one queue of jobs in the server.
+const CONCURRENT_REQUESTS: usize = 4;
 
 impl ApiClient {
     /// Creates a client. It connects with the first request.
@@ -204,4 +208,17 @@ fn only_tenant(listed: &TenantsResponse) -> anyhow::Result<String> {
         ),
     };
     bail!("{reason}: name one with --tenant or SPANMILL_TENANT")
+}
+
+/// Runs the requests for some items, a few at a time. The results have the order of the items.
+pub(crate) async fn for_each<I, T>(
+    items: impl IntoIterator<Item = I>,
+    request: impl AsyncFn(&I) -> T,
+) -> Vec<(I, T)> {
+    let request = &request;
+    let requests = stream::iter(items).map(|item| async move {
+        let result = request(&item).await;
+        (item, result)
+    });
+    requests.buffered(CONCURRENT_REQUESTS).collect().await
 }

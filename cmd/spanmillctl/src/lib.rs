@@ -63,7 +63,7 @@ enum Command {
     #[command(arg = options::hidden_tenant())]
     LogLevel(log_level::Args),
     Missing(missing::Args),
-    Overrides(overrides::Args),
+    Overrides(Box<overrides::Args>),
     #[command(arg = options::hidden_tenant())]
     PrepareDownscale(generator_commands::PrepareDownscale),
     Query(query::Args),
@@ -97,7 +97,13 @@ impl Args {
         let mut target = self.target.clone();
         match &self.command {
             Command::Cardinality(args) => target.add_argument(&args.tenant)?,
-            Command::Overrides(args) => target.add_argument(&args.tenant)?,
+            Command::Overrides(args) => {
+                target.add_argument(&args.tenant)?;
+                ensure!(
+                    target.tenant.is_none() || !args.is_for_many(),
+                    "the command names one tenant and also selects many: remove one of the two"
+                );
+            }
             Command::Tenant(args) => args.name_tenant(&mut target)?,
             Command::Ready => target.url = target.url.or_else(|| variable("SPANMILL_READY_URL")),
             // With --tenant, users would expect these commands to leave other tenants out.
@@ -155,7 +161,7 @@ fn run(args: Args) -> anyhow::Result<(String, ExitCode)> {
         Command::HashCredential(args) => hash_credential::run(&args),
         Command::LogLevel(args) => block_on(log_level::run(&args, &client()?)),
         Command::Missing(args) => block_on(missing::run(&args, &client()?)),
-        Command::Overrides(args) => block_on(overrides::run(&args, &client()?)),
+        Command::Overrides(args) => return block_on(overrides::run(&args, &client()?)),
         Command::PrepareDownscale(args) => block_on(args.run(&client()?)),
         Command::Query(args) => block_on(query::run(&args, &client()?)),
         Command::ReadOnly(args) => block_on(args.run(&client()?)),

@@ -1,12 +1,18 @@
 //! `spanmillctl overrides`: shows and changes the settings of a tenant.
 
+use std::process::ExitCode;
+
 use crate::api_client::{ApiClient, Request};
 use crate::options::{Output, TenantArgument};
 
 mod change;
 mod change_text;
 mod merge_patch;
+mod report;
+mod rollout;
+mod selection;
 mod settings_table;
+mod symptoms;
 
 /// Shows and changes the settings of a tenant
 ///
@@ -36,30 +42,46 @@ enum Command {
     /// Lists the changes through the API, newest first
     History,
     Rollback(change::Rollback),
+    Undo(change::Undo),
 }
 
-/// Runs the command and returns the text to print.
-pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<String> {
-    let tenant = client.tenant().await?;
-    let path = format!("/api/v1/tenants/{tenant}/overrides");
-    let request = match &args.command {
+impl Args {
+    /// Returns whether the command selects its tenants itself.
+    pub(crate) fn is_for_many(&self) -> bool {
+        match &self.command {
+            Some(Command::Set(set)) => set.options.rollout.selection.is_given(),
+            Some(Command::Unset(unset)) => unset.options.rollout.selection.is_given(),
+            Some(Command::Undo(undo)) => undo.selection.is_given(),
+            Some(Command::History | Command::Rollback(_)) | None => false,
+        }
+    }
+}
+
+/// Runs the command, and returns the text to print and the exit code.
+pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<(String, ExitCode)> {
+    let output = args.output;
+    let path = async || anyhow::Ok(change::overrides_path(client.tenant().await?.as_str()));
+    let text = match &args.command {
         None => {
+            let tenant = client.tenant().await?;
             let request = Request::operator(&format!("/status/overrides/{tenant}?format=json"));
-            let response = client.send(&request).await?;
-            return args.output.format(&response, |settings| {
+            output.format(&client.send(&request).await?, |settings| {
                 settings_table::text(settings, args.all)
-            });
+            })
         }
         Some(Command::History) => {
-            let response = client
-                .send(&Request::operator(&format!("{path}/history")))
-                .await?;
-            return args.output.format(&response, change_text::history);
+            let request = Request::operator(&format!("{}/history", path().await?));
+            output.format(&client.send(&request).await?, change_text::history)
         }
-        Some(Command::Set(set)) => set.request(&path)?,
-        Some(Command::Unset(unset)) => unset.request(&path)?,
-        Some(Command::Rollback(rollback)) => rollback.request(&path)?,
+        Some(Command::Rollback(rollback)) => {
+            let request = rollback.request(&path().await?)?;
+            output.format(&client.send(&request).await?, change_text::result)
+        }
+        Some(Command::Set(set)) => return set.options.run(set.patch()?, client, output).await,
+        Some(Command::Unset(unset)) => {
+            return unset.options.run(unset.patch()?, client, output).await;
+        }
+        Some(Command::Undo(undo)) => return undo.run(client).await?.finish(output),
     };
-    args.output
-        .format(&client.send(&request).await?, change_text::result)
+    Ok((text?, ExitCode::SUCCESS))
 }

@@ -158,6 +158,7 @@ fn unclear_tenants_are_rejected() {
         ("tenant delete --yes", "name its tenant with --tenant"),
         ("tenant delete a --tenant b --yes", "two tenants"),
         ("overrides histroy --tenant b", "two tenants"),
+        ("overrides set a=1 --tenant a --on-plan b", "selects many"),
         ("read-only --tenant a", "does not take --tenant"),
     ] {
         let error = target(line, &["SPANMILL_TENANT"]).unwrap_err().to_string();

@@ -115,6 +115,12 @@ fn is_unprintable(character: char) -> bool {
         )
 }
 
+/// Prints a line at once, on standard error.
+pub(crate) fn progress(line: &str) {
+    let line = printable(line) + "\n";
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
+}
+
 /// Returns a dash in place of an empty text.
 pub(crate) fn or_dash(text: &str) -> String {
     if text.is_empty() { "-" } else { text }.to_owned()

@@ -7,7 +7,7 @@ use tokio::process::Command;
 
 use super::*;
 
-fn config() -> Value {
+pub(super) fn config() -> Value {
     json!({
         "multitenancy_enabled": true,
         "metrics_generator": {"registry": {"collection_interval": "1s"}},
@@ -19,7 +19,7 @@ fn config() -> Value {
 }
 
 /// Returns a request with 100 spans of different traces.
-fn spans(age_seconds: u64) -> String {
+pub(super) fn spans(age_seconds: u64) -> String {
     let now = Clock::system().unix_nanos();
     let end = (now - age_seconds * 1_000_000_000).to_string();
     let span = |index: u64| {
@@ -44,7 +44,7 @@ async fn push(url: &str, body: &str) -> anyhow::Result<()> {
     .await
 }
 
-async fn shows(url: &str, part: &str) -> anyhow::Result<()> {
+pub(super) async fn shows(url: &str, part: &str) -> anyhow::Result<()> {
     eventually(part, || async {
         let text = text_of(client().get(url)).await?;
         ensure!(text.contains(part), "{text}");
@@ -53,7 +53,7 @@ async fn shows(url: &str, part: &str) -> anyhow::Result<()> {
     .await
 }
 
-async fn control(url: &str, arguments: &str) -> anyhow::Result<String> {
+pub(super) async fn control(url: &str, arguments: &str) -> anyhow::Result<String> {
     let output = Command::new(binary("spanmillctl")?)
         .args(arguments.split(' '))
         .args(["--url", url])

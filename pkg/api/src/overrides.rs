@@ -42,6 +42,21 @@ pub struct ChangeRequest {
     /// The reason for the change: one line of at most 1,024 bytes.
     #[serde(default)]
     pub comment: String,
+    /// A name by which the change can be undone: up to 64 letters, digits, `-`, `_` and `.`. A tenant gets a named
+    /// change only once, so the request can be repeated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+}
+
+/// The body of `POST .../undo`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UndoRequest {
+    /// The name of the change.
+    pub name: String,
+    /// The reason for undoing it: one line of at most 1,024 bytes.
+    #[serde(default)]
+    pub comment: String,
 }
 
 /// The body of `POST .../rollback`.
@@ -86,6 +101,12 @@ pub struct ChangeResponse {
     pub warnings: Vec<String>,
     /// The effect on series; only for a dry run.
     pub preview: Option<Preview>,
+    /// For an undo, the version of the named change; absent if the tenant's history does not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub of_version: Option<u64>,
+    /// For an undo, the dotted paths of the settings that keep the value of a later change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conflicts: Vec<String>,
 }
 
 /// A changed setting.
@@ -163,9 +184,12 @@ pub struct HistoryEntry {
     pub time: String,
     /// The layer that it changed.
     pub layer: ChangedLayer,
-    /// `change`, `rollback`, `expiry`, or `found` for settings that were stored without an entry. For the
+    /// `change`, `rollback`, `undo`, `expiry`, or `found` for settings that were stored without an entry. For the
     /// life cycle: `create`, `suspend`, `resume`, `issue_token`, `rotate_token` and `revoke_token`.
     pub action: String,
+    /// The name of the change, or of the change that an `undo` took back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// The version that a rollback went back to, or the version that expired.
     pub of_version: Option<u64>,
     /// The name of the credential, or `USER (via CREDENTIAL)` for a person behind a proxy; null without authentication.
@@ -176,6 +200,23 @@ pub struct HistoryEntry {
     pub expires_at: Option<String>,
     /// The difference from the layer's previous version.
     pub changes: Vec<SettingChange>,
+}
+
+/// Returns the name of a change as it is stored: in lower case, and without spaces around it.
+///
+/// # Errors
+///
+/// The rule for names.
+pub fn change_name(text: &str) -> Result<String, &'static str> {
+    let name = text.trim().to_ascii_lowercase();
+    let is_valid = name.len() <= 64
+        && name.starts_with(|it: char| it.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it));
+    is_valid.then_some(name).ok_or(
+        "must begin with a letter or digit, and have at most 64 letters, digits, '-', '_' and '.'",
+    )
 }
 
 /// Returns the dotted path of the first setting or block that a merge patch removes.

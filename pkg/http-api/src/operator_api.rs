@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use api::overrides::{
-    ChangeRequest, ChangeResponse, HistoryResponse, OverridesResponse, RollbackRequest,
+    ChangeRequest, ChangeResponse, HistoryResponse, OverridesResponse, RollbackRequest, UndoRequest,
 };
 use axum::extract::{Path, Query, Request, State};
 use axum::http::header::{ETAG, RETRY_AFTER};
@@ -13,7 +13,8 @@ use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use model::TenantId;
 use overrides::{
-    Attribution, IfMatch, MAX_DOCUMENT_BYTES, OperatorChange, OperatorOverrides, UserOverridesError,
+    Attribution, DryRun, IfMatch, MAX_DOCUMENT_BYTES, OperatorChange, OperatorOverrides,
+    UserOverridesError,
 };
 use scheduler::{JobClass, Scheduler};
 use schemars::JsonSchema;
@@ -62,6 +63,8 @@ pub struct OperatorApi {
 struct ChangeQuery {
     /// Whether to only validate the change and estimate its effect.
     dry_run: bool,
+    /// Whether a dry run leaves out the estimate, so that it needs no trial.
+    skip_preview: bool,
     /// Duration of the trial, if a dry run needs one; at most 5m. Default: 10s.
     #[serde(rename = "for")]
     duration: String,
@@ -86,6 +89,23 @@ impl OperatorApi {
         Ok(self.layer.read(tenant).await?)
     }
 
+    /// Validates a change without making it.
+    async fn validate(
+        &self,
+        tenant: &TenantId,
+        change: OperatorChange,
+        if_match: Option<IfMatch>,
+    ) -> Result<DryRun, Rejection> {
+        // A preview must reject a comment that the change itself would reject.
+        Attribution::new(None, change.comment())?;
+        let (layer, id) = (self.layer.clone(), tenant.clone());
+        let work = async move { layer.dry_run(&id, &change, if_match.as_ref()).await };
+        let mut dry_run = self.scheduler.run(OPERATORS, CHANGE, work).await??;
+        let warning = self.tenants.change_warning(tenant).await;
+        dry_run.response.warnings.extend(warning);
+        Ok(dry_run)
+    }
+
     /// Validates a change and estimates its effect, with a trial of `duration` if one is needed.
     pub(crate) async fn preview(
         &self,
@@ -94,13 +114,7 @@ impl OperatorApi {
         if_match: Option<IfMatch>,
         duration: Duration,
     ) -> Result<ChangeResponse, Rejection> {
-        // A preview must reject a comment that the change itself would reject.
-        Attribution::new(None, change.comment())?;
-        let (layer, id) = (self.layer.clone(), tenant.clone());
-        let work = async move { layer.dry_run(&id, &change, if_match.as_ref()).await };
-        let mut dry_run = self.scheduler.run(OPERATORS, CHANGE, work).await??;
-        let warning = self.tenants.change_warning(tenant).await;
-        dry_run.response.warnings.extend(warning);
+        let mut dry_run = self.validate(tenant, change, if_match).await?;
         let preview = self
             .tenants
             .preview(tenant, dry_run.layer, &dry_run.config, duration)
@@ -190,7 +204,13 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
             )
             .query::<ChangeQuery>()
             .body::<ChangeRequest>("PATCH")
-            .errors(&[API_OFF, OTHER_VERSION, TOO_LARGE, STORE_FULL]),
+            .errors(&[
+                API_OFF,
+                OTHER_VERSION,
+                TOO_LARGE,
+                (409, "Another change has this name."),
+                STORE_FULL,
+            ]),
             change,
         )
         .route(
@@ -206,7 +226,10 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
                 API_OFF,
                 OTHER_VERSION,
                 TOO_LARGE,
-                (409, "A later version has written the record."),
+                (
+                    409,
+                    "A later version has written the record, or another change has this name.",
+                ),
                 (428, "`If-Match` is missing."),
                 STORE_FULL,
             ]),
@@ -236,6 +259,18 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
                 OTHER_VERSION,
                 STORE_FULL,
             ]),
+            change,
+        )
+        .route(
+            Operation::new::<ChangeResponse>(
+                "undoChange",
+                "tenants/{tenant}/overrides/undo",
+                Access::Admin,
+                "Undo a named change, and keep later ones",
+            )
+            .query::<ChangeQuery>()
+            .body::<UndoRequest>("POST")
+            .errors(&[API_OFF, OTHER_VERSION]),
             change,
         )
 }
@@ -274,12 +309,17 @@ async fn change(
     let change = match parts.method {
         Method::PATCH => serde_json::from_slice(body).map(OperatorChange::Patch),
         Method::PUT => serde_json::from_slice(body).map(OperatorChange::Replace),
+        _ if parts.uri.path().ends_with("/undo") => {
+            serde_json::from_slice(body).map(OperatorChange::Undo)
+        }
         _ => serde_json::from_slice(body).map(OperatorChange::Rollback),
     };
     let change = change.map_err(|error| {
         Rejection::bad_request(format!("the body is not the expected JSON: {error}"))
     })?;
-    let response = if query.dry_run {
+    let response = if query.dry_run && query.skip_preview {
+        api.validate(&tenant, change, if_match).await?.response
+    } else if query.dry_run {
         api.preview(&tenant, change, if_match, duration).await?
     } else {
         api.change(&tenant, change, if_match, &origin).await?

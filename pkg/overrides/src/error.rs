@@ -76,6 +76,11 @@ pub enum UserOverridesError {
     /// The history has no change of a layer.
     #[error("the history of this tenant has no change to undo")]
     NothingToUndo,
+    /// A request repeats the name of the change with this version, but not its settings.
+    #[error(
+        "version {0} has this name and other settings; choose another name, or undo that change first"
+    )]
+    NameInUse(u64),
     /// A tenant cannot be created twice.
     #[error("this tenant exists already")]
     TenantExists,
@@ -111,7 +116,9 @@ impl UserOverridesError {
             Self::Broken(_) | Self::DamagedRecord(_) => StatusCode::INTERNAL_SERVER_ERROR,
             Self::VersionRequired => StatusCode::PRECONDITION_REQUIRED,
             Self::VersionMismatch => StatusCode::PRECONDITION_FAILED,
-            Self::Conflicting(_) | Self::TenantExists | Self::LaterRecord => StatusCode::CONFLICT,
+            Self::Conflicting(_) | Self::NameInUse(_) | Self::TenantExists | Self::LaterRecord => {
+                StatusCode::CONFLICT
+            }
             Self::Contended { .. }
             | Self::Busy
             | Self::Unavailable(_)

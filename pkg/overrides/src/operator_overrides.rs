@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use api::overrides::{
     ChangeRequest, ChangeResponse, ChangedLayer, ExpiringSetting, HistoryResponse,
-    OverridesResponse, RollbackRequest,
+    OverridesResponse, RollbackRequest, UndoRequest, change_name,
 };
 use document_store::config::UserConfigurableConfig;
 use document_store::{IfMatch, PATCH_ATTEMPTS, PutError, StoreError, back_off};
@@ -27,7 +27,7 @@ use crate::current_overrides::Overrides;
 use crate::dependencies::StoredLayersDependencies;
 use crate::error::{UserOverridesError, invalid};
 use crate::follower::Follower;
-use crate::record::{self, Entry, Record, rfc3339};
+use crate::record::{self, Entry, Record, named_change, rfc3339};
 use crate::record_store::applied_layer::AppliedLayer;
 use crate::record_store::{Loaded, RecordStore};
 use crate::user_configurable::{Change, UserOverrides};
@@ -56,6 +56,8 @@ pub enum OperatorChange {
     Replace(ChangeRequest),
     /// Goes back to an earlier version.
     Rollback(RollbackRequest),
+    /// Takes a named change back, and keeps later ones.
+    Undo(UndoRequest),
 }
 
 /// A valid change that was not made.
@@ -126,7 +128,11 @@ impl OperatorOverrides {
         let layer = ProposedLayer::of(&proposal.entry);
         Ok(DryRun {
             response: proposal.response,
-            config: layer.config(&self.overrides, tenant)?,
+            config: if proposal.is_needed {
+                layer.config(&self.overrides, tenant)?
+            } else {
+                self.overrides.for_tenant(tenant)
+            },
             layer,
         })
     }
@@ -152,7 +158,7 @@ impl OperatorOverrides {
         // In the wrong store, the change may seem to need no write.
         self.follower().store.check_shared()?;
         // All attempts share the id, so that a later one recognizes the write of an earlier one.
-        let id = format!("{:016x}", rand::random::<u64>());
+        let id = change.entry_id(rand::random())?;
         let mut attempted = ChangeResponse::default();
         for attempt in 0..PATCH_ATTEMPTS {
             back_off(attempt).await;
@@ -161,8 +167,12 @@ impl OperatorOverrides {
             if loaded.record.entry(&id).is_some() {
                 return Ok(attempted);
             }
-            let Proposal { entry, response } = self.propose(tenant, &loaded, change, if_match)?;
-            if entry.settings == loaded.record.current(entry.layer) && !change.is_forced(if_match) {
+            let Proposal {
+                entry,
+                response,
+                is_needed,
+            } = self.propose(tenant, &loaded, change, if_match)?;
+            if !is_needed && !change.is_forced(if_match) {
                 return Ok(response);
             }
             let entry = Entry {
@@ -252,7 +262,10 @@ impl OperatorOverrides {
         change: &OperatorChange,
         if_match: Option<&IfMatch>,
     ) -> Result<Proposal, UserOverridesError> {
-        self.check_tenant_limit(loaded)?;
+        // An undo creates no record.
+        if !matches!(change, OperatorChange::Undo(_)) {
+            self.check_tenant_limit(loaded)?;
+        }
         let proposal = Proposal::new(
             &self.overrides,
             tenant,
@@ -323,7 +336,29 @@ impl OperatorChange {
         match self {
             Self::Patch(request) | Self::Replace(request) => &request.comment,
             Self::Rollback(request) => &request.comment,
+            Self::Undo(request) => &request.comment,
         }
+    }
+
+    /// Returns the name of the change that the request makes or undoes.
+    fn name(&self) -> Result<Option<String>, UserOverridesError> {
+        let name = match self {
+            Self::Patch(request) | Self::Replace(request) => request.name.as_deref(),
+            Self::Rollback(_) => None,
+            Self::Undo(request) => Some(request.name.as_str()),
+        };
+        name.map(change_name)
+            .transpose()
+            .map_err(|rule| invalid("name", rule))
+    }
+
+    fn entry_id(&self, random: u64) -> Result<String, UserOverridesError> {
+        let id = format!("{random:016x}");
+        Ok(match (self.name()?, self) {
+            (None, _) => id,
+            (Some(name), Self::Undo(_)) => named_change::labelled(&id, named_change::UNDO, &name),
+            (Some(name), _) => named_change::labelled(&id, named_change::CHANGE, &name),
+        })
     }
 
     /// Returns whether the change replaces any record, even a damaged one.

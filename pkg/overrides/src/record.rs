@@ -3,6 +3,7 @@
 //! A change by the operator and its entry are one write. A tenant's own settings are another object, so their
 //! entry is an intent log: it is written first, and counts once that object has the version that it names.
 
+pub(crate) mod named_change;
 pub(crate) mod timed_settings;
 
 use std::time::{Duration, UNIX_EPOCH};
@@ -63,6 +64,7 @@ pub(crate) struct Record {
 pub(crate) struct Entry {
     pub(crate) version: u64,
     /// Lets the writer recognize its entry after a lost response. For a tenant's own settings, their stored version.
+    /// It ends with the label of a [named change](named_change).
     pub(crate) id: String,
     pub(crate) time_ms: i64,
     pub(crate) layer: ChangedLayer,
@@ -275,7 +277,12 @@ impl Entry {
             version: self.version,
             time: rfc3339(self.time_ms),
             layer: self.layer,
-            action: self.action.to_string(),
+            action: if self.is_undo() {
+                named_change::UNDO.to_owned()
+            } else {
+                self.action.to_string()
+            },
+            name: self.label().map(|(_, name)| name.to_owned()),
             of_version: match self.action {
                 Action::Rollback(version) | Action::Expiry(version) => Some(version),
                 _ => None,

@@ -1,20 +1,29 @@
-//! The arguments of `spanmillctl overrides set`, `unset` and `rollback`, and their requests.
+//! The arguments of `spanmillctl overrides set`, `unset`, `undo` and `rollback`, and their requests.
 
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
-use api::overrides::{ChangeRequest, ChangedLayer, RollbackRequest, first_removal};
+use anyhow::{Context as _, ensure};
+use api::overrides::{
+    ChangeRequest, ChangedLayer, RollbackRequest, UndoRequest, change_name, first_removal,
+};
 use clap::builder::NonEmptyStringValueParser;
 use reqwest::Method;
 use serde_json::Value;
 
+use super::change_text;
 use super::merge_patch::MergePatch;
-use crate::api_client::Request;
+use super::report::Report;
+use super::rollout::RolloutOptions;
+use super::selection::{Listing, Selection};
+use crate::api_client::{ApiClient, Request};
+use crate::options::Output;
 
 /// Added to the usual timeout, because the server repeats a change that conflicts with another.
-const EXTRA_TIMEOUT: Duration = Duration::from_secs(30);
+const EXTRA_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Changes settings of a tenant on all nodes, and keeps its other settings
+/// Changes settings of one tenant or of many on all nodes, and keeps their other settings
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Set {
     /// A dotted path and a value in YAML, such as metrics_generator.max_active_series=5000. A list
@@ -31,7 +40,7 @@ pub(super) struct Set {
     file: Option<PathBuf>,
 
     #[command(flatten)]
-    options: PatchOptions,
+    pub(super) options: PatchOptions,
 }
 
 /// Removes settings that `set` has made, so that the plan or the files decide again
@@ -42,7 +51,7 @@ pub(super) struct Unset {
     paths: Vec<String>,
 
     #[command(flatten)]
-    options: PatchOptions,
+    pub(super) options: PatchOptions,
 }
 
 /// Goes back to an earlier version. This creates a new version
@@ -60,14 +69,49 @@ pub(super) struct Rollback {
     options: ChangeOptions,
 }
 
+/// Takes a named change back. Settings that were changed again keep their values, and are listed
 #[derive(Clone, Debug, clap::Args)]
-struct PatchOptions {
+pub(super) struct Undo {
+    /// The name that the change got with --name
+    #[arg(value_parser = change_name)]
+    name: String,
+
+    /// The reason, for the history
+    #[arg(long, value_name = "TEXT")]
+    comment: Option<String>,
+
+    /// List the settings that would go back and the conflicts, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+
+    #[command(flatten)]
+    pub(super) selection: Selection,
+}
+
+/// What the server does with a change.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Mode {
+    Store,
+    Validate,
+    /// It also estimates the series, with a trial of this length.
+    Preview(Duration),
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct PatchOptions {
+    /// A name for the history, by which `undo` finds the change. A tenant gets it only once
+    #[arg(long, value_parser = change_name)]
+    name: Option<String>,
+
     /// Undo the change after this time, such as 24h or 7d
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     expires_in: Option<Duration>,
 
     #[command(flatten)]
     change: ChangeOptions,
+
+    #[command(flatten)]
+    pub(super) rollout: RolloutOptions,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -91,8 +135,8 @@ struct ChangeOptions {
 }
 
 impl Set {
-    /// Returns the request for the tenant's overrides at `path`.
-    pub(super) fn request(&self, path: &str) -> anyhow::Result<Request> {
+    /// Returns the patch that the arguments describe.
+    pub(super) fn patch(&self) -> anyhow::Result<MergePatch> {
         let mut patch = self
             .file
             .as_deref()
@@ -109,18 +153,18 @@ impl Set {
         if let Some(setting) = first_removal(&patch.0) {
             anyhow::bail!("{setting} has no value: use \"overrides unset\" to remove it");
         }
-        self.options.request(path, patch)
+        Ok(patch)
     }
 }
 
 impl Unset {
-    /// Returns the request for the tenant's overrides at `path`.
-    pub(super) fn request(&self, path: &str) -> anyhow::Result<Request> {
+    /// Returns the patch that the arguments describe.
+    pub(super) fn patch(&self) -> anyhow::Result<MergePatch> {
         let mut patch = MergePatch::default();
         for setting in &self.paths {
             patch.insert(setting, Value::Null)?;
         }
-        self.options.request(path, patch)
+        Ok(patch)
     }
 }
 
@@ -138,28 +182,127 @@ impl Rollback {
     }
 }
 
+impl Undo {
+    /// Undoes the change for one tenant or for the selected ones.
+    pub(super) async fn run(&self, client: &ApiClient) -> anyhow::Result<Report> {
+        let tenants = if self.selection.is_given() {
+            Vec::from_iter(self.selection.resolve(&Listing::read(client).await?)?)
+        } else {
+            let tenant = client
+                .tenant()
+                .await
+                .context("--all-tenants is not given")?;
+            vec![tenant.to_string()]
+        };
+        let body = UndoRequest {
+            name: self.name.clone(),
+            comment: self.comment.clone().unwrap_or_default(),
+        };
+        let mode = if self.dry_run {
+            Mode::Validate
+        } else {
+            Mode::Store
+        };
+        let request = |tenant: &str| {
+            mode.request(&format!("{}/undo", overrides_path(tenant)))
+                .json(Method::POST, &body)
+        };
+        let mut report = Report::default();
+        // An undo is a remedy, so a tenant that fails must not hold up the others.
+        report.send(client, &tenants, usize::MAX, request).await;
+        let found = report
+            .results
+            .iter()
+            .filter(|it| it.of_version.is_some())
+            .count();
+        let conflicts = report
+            .results
+            .iter()
+            .filter(|it| !it.conflicts.is_empty())
+            .count();
+        report.summary.push(format!(
+            "Tenants that got {}: {found}. Undone now: {}. With conflicts: {conflicts}.",
+            self.name,
+            report.stored()
+        ));
+        let advice = if report.is_incomplete {
+            "Correct the errors above, and run the command again."
+        } else if found == 0 {
+            report.is_incomplete = true;
+            "Check the name with \"spanmillctl overrides history\", and the selection."
+        } else if self.dry_run {
+            "This was a dry run, so nothing is stored."
+        } else {
+            return Ok(report);
+        };
+        report.summary.push(advice.to_owned());
+        Ok(report)
+    }
+}
+
 impl PatchOptions {
-    fn request(&self, path: &str, patch: MergePatch) -> anyhow::Result<Request> {
+    /// Changes one tenant or the selected ones. Returns the text to print and the exit code.
+    pub(super) async fn run(
+        &self,
+        patch: MergePatch,
+        client: &ApiClient,
+        output: Output,
+    ) -> anyhow::Result<(String, ExitCode)> {
+        let change = &self.change;
         let body = ChangeRequest {
             settings: patch.0,
             expires_in: self.expires_in.map(|time| format!("{}s", time.as_secs())),
-            comment: self.change.comment.clone().unwrap_or_default(),
+            comment: change.comment.clone().unwrap_or_default(),
+            name: self.name.clone(),
         };
-        self.change.request(path).json(Method::PATCH, &body)
+        if self.rollout.selection.is_given() {
+            ensure!(
+                change.if_version.is_none(),
+                "each tenant has its own versions: remove --if-version"
+            );
+            return self
+                .rollout
+                .run(client, &body, change.dry_run, change.trial)
+                .await?
+                .finish(output);
+        }
+        let request = change.request(&overrides_path(client.tenant().await?.as_str()));
+        let response = client.send(&request.json(Method::PATCH, &body)?).await?;
+        Ok((
+            output.format(&response, change_text::result)?,
+            ExitCode::SUCCESS,
+        ))
     }
 }
 
 impl ChangeOptions {
     fn request(&self, path: &str) -> Request {
-        let query = if self.dry_run {
-            format!("?dry_run=true&for={}ms", self.trial.as_millis())
+        let mode = if self.dry_run {
+            Mode::Preview(self.trial)
         } else {
-            String::new()
+            Mode::Store
+        };
+        mode.request(path)
+            .if_match(self.if_version.map(|version| format!("\"{version}\"")))
+    }
+}
+
+impl Mode {
+    /// Returns the request for a change, without method and body.
+    pub(super) fn request(self, path: &str) -> Request {
+        let (query, trial) = match self {
+            Self::Store => (String::new(), Duration::ZERO),
+            Self::Validate => ("?dry_run=true&skip_preview=true".to_owned(), Duration::ZERO),
+            Self::Preview(trial) => (format!("?dry_run=true&for={}ms", trial.as_millis()), trial),
         };
         Request::operator(&format!("{path}{query}"))
-            .if_match(self.if_version.map(|version| format!("\"{version}\"")))
-            .extra_timeout(self.trial.saturating_add(EXTRA_TIMEOUT))
+            .extra_timeout(trial.saturating_add(EXTRA_TIMEOUT))
     }
+}
+
+/// Returns the path of the operator's settings for a tenant.
+pub(super) fn overrides_path(tenant: &str) -> String {
+    format!("/api/v1/tenants/{tenant}/overrides")
 }
 
 #[cfg(test)]
@@ -173,7 +316,7 @@ mod tests {
         let matches = Set::augment_args(clap::Command::new("set"))
             .try_get_matches_from(["set", "a={b: 1, c: null}"]);
         let set = Set::from_arg_matches(&matches.unwrap()).unwrap();
-        let error = set.request("/").map(drop).unwrap_err().to_string();
+        let error = set.patch().map(drop).unwrap_err().to_string();
         assert!(error.starts_with("a.c has no value"), "{error}");
     }
 }

@@ -13,14 +13,27 @@ pub(super) fn result(response: &ChangeResponse) -> String {
         tenant, version, ..
     } = response;
     let layer = layer(response.layer);
-    let mut text = if response.stored {
+    let heading = if response.stored {
         format!("{tenant}: stored version {version}{layer}\n")
     } else if response.preview.is_some() {
         format!("{tenant}: dry run on version {version}{layer}, nothing is stored\n")
     } else {
         format!("{tenant}: nothing to change in version {version}{layer}\n")
     };
+    heading + &details(response)
+}
+
+/// Formats a result without its tenant and version.
+pub(super) fn details(response: &ChangeResponse) -> String {
+    let mut text = String::new();
     add_changes(&mut text, &response.changes, response.expires_at.as_deref());
+    for path in &response.conflicts {
+        let _ = writeln!(
+            text,
+            "conflict: {} keeps the value of a later change",
+            printable(path)
+        );
+    }
     for warning in &response.warnings {
         let _ = writeln!(text, "warning: {}", printable(warning));
     }
@@ -47,6 +60,9 @@ fn entry(entry: &HistoryEntry) -> String {
         ..
     } = entry;
     let mut line = format!("version {version}{}, {time}, {action}", layer(entry.layer));
+    if let Some(name) = &entry.name {
+        let _ = write!(line, " {name}");
+    }
     if let Some(other) = entry.of_version {
         let _ = write!(
             line,

@@ -51,6 +51,7 @@ const ROUTES: &str = "
     Api              staff         operator      /api/v1/tenants/{tenant}/overrides
     Api              staff         operator      /api/v1/tenants/{tenant}/overrides/history
     Api              staff         operator      /api/v1/tenants/{tenant}/overrides/rollback
+    Api              staff         operator      /api/v1/tenants/{tenant}/overrides/undo
     Api              path-status   operator      /api/v1/tenants/{tenant}
     Api              path-status   operator      /api/v1/tenants/{tenant}/cardinality
     Api              path-status   operator      /api/v1/tenants/{tenant}/settings

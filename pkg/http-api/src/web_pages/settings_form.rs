@@ -167,6 +167,7 @@ async fn perform(
             settings: merge_patch(input).map_err(Rejection::bad_request)?,
             expires_in: Some(input.expires_in.clone()).filter(|text| !text.trim().is_empty()),
             comment,
+            name: None,
         })
     } else {
         let version = input

@@ -46,6 +46,8 @@ pub struct ProposedLayer {
 pub(super) struct Proposal {
     pub(super) entry: Entry,
     pub(super) response: ChangeResponse,
+    /// Whether the entry changes the settings, or has a label that the history lacks.
+    pub(super) is_needed: bool,
 }
 
 impl ProposedLayer {
@@ -99,7 +101,10 @@ impl Proposal {
         change: &OperatorChange,
         now_ms: i64,
     ) -> Result<Self, UserOverridesError> {
-        let mut warnings = Vec::new();
+        let (mut warnings, mut response) = (Vec::new(), ChangeResponse::default());
+        let name = change.name()?;
+        let named = name.as_deref().and_then(|name| record.named(name));
+        let mut has_new_label = name.is_some();
         let entry = match change {
             OperatorChange::Patch(request) | OperatorChange::Replace(request) => {
                 let mut edits = edits_of(request)?;
@@ -110,6 +115,10 @@ impl Proposal {
                     warnings.extend(empty_blocks(request));
                 }
                 let expires_ms = expiry(request, now_ms)?;
+                if let Some(earlier) = named {
+                    check_repetition(earlier, edits, expires_ms)?;
+                    return Ok(Self::unchanged(tenant, record, Vec::new()));
+                }
                 let mut settings = record.settings.clone();
                 settings.edit(edits, record.last_version.saturating_add(1), expires_ms);
                 Entry {
@@ -120,8 +129,24 @@ impl Proposal {
                 }
             }
             OperatorChange::Rollback(request) => rollback(record, request, now_ms, &mut warnings)?,
+            OperatorChange::Undo(_) => {
+                let Some(undone) = name.and_then(|name| record.undo(&name, now_ms)) else {
+                    let warning = "The history lacks its oldest changes. If this change was among them, set its old values yourself.";
+                    warnings.extend(record.is_trimmed().then(|| warning.to_owned()));
+                    return Ok(Self::unchanged(tenant, record, warnings));
+                };
+                has_new_label = named.is_some();
+                (response.of_version, response.conflicts) =
+                    (Some(undone.version), undone.conflicts);
+                Entry {
+                    time_ms: now_ms,
+                    settings: undone.settings,
+                    ..Entry::default()
+                }
+            }
         };
         let current = record.current(entry.layer);
+        let is_needed = has_new_label || entry.settings != current;
         let changes = difference(&current, &entry.settings);
         let state = validate(overrides, tenant, entry.clone(), current)?;
         warnings.extend(setting_warnings(overrides, tenant, entry.layer, &state));
@@ -133,10 +158,45 @@ impl Proposal {
             changes,
             expires_at: entry.expires_ms.map(rfc3339),
             warnings,
-            ..ChangeResponse::default()
+            ..response
         };
-        Ok(Self { entry, response })
+        Ok(Self {
+            entry,
+            response,
+            is_needed,
+        })
     }
+
+    fn unchanged(tenant: &TenantId, record: &Record, warnings: Vec<String>) -> Self {
+        Self {
+            entry: Entry {
+                settings: record.settings.clone(),
+                ..Entry::default()
+            },
+            response: ChangeResponse {
+                tenant: tenant.to_string(),
+                version: record.version(ChangedLayer::Operator),
+                warnings,
+                ..ChangeResponse::default()
+            },
+            is_needed: false,
+        }
+    }
+}
+
+/// Rejects a request that has the name of an earlier change, but asks for something else.
+fn check_repetition(
+    earlier: &Entry,
+    edits: Vec<Edit>,
+    expires_ms: Option<i64>,
+) -> Result<(), UserOverridesError> {
+    let mut repeated = earlier.settings.clone();
+    repeated.edit(edits, earlier.version, earlier.expires_ms);
+    let is_same = repeated.merged() == earlier.settings.merged()
+        && expires_ms.is_some() == earlier.expires_ms.is_some();
+    is_same
+        .then_some(())
+        .ok_or(UserOverridesError::NameInUse(earlier.version))
 }
 
 fn edits_of(request: &ChangeRequest) -> Result<Vec<Edit>, UserOverridesError> {

@@ -13,6 +13,7 @@ use crate::record_store::applied_layer;
 use crate::{AccountChange, OverridesConfig, OverridesMetrics, OverridesSources, StoredLayers};
 
 mod inherited_headers;
+mod named_changes;
 
 const HOUR_NANOS: u64 = 3_600_000_000_000;
 

@@ -94,6 +94,58 @@ impl TimedSettings {
         }
     }
 
+    /// Returns the keys of all permanent and temporary settings.
+    pub(super) fn paths(&self) -> impl Iterator<Item = Vec<String>> {
+        let permanent = Edit::all_of(&self.permanent.clone().into()).into_iter();
+        permanent
+            .chain(self.temporary_edits().cloned())
+            .map(|edit| edit.keys)
+    }
+
+    /// Returns the part that decides one setting, now or after an expiry.
+    pub(super) fn only(&self, keys: &[String]) -> Self {
+        let (setting, mut part) = (Edit::removal(keys.to_vec()), Self::default());
+        for edit in Edit::all_of(&self.permanent.clone().into()) {
+            if edit.overlaps(&setting) {
+                set(&mut part.permanent, &edit.keys, &edit.value);
+            }
+        }
+        part.temporary.clone_from(&self.temporary);
+        part.temporary.retain_mut(|change| {
+            change.edits.retain(|edit| edit.overlaps(&setting));
+            !change.edits.is_empty()
+        });
+        part
+    }
+
+    /// Replaces one result of [`Self::only`] by another. Temporary changes keep their order and their ends.
+    pub(super) fn replace_part(&mut self, present: &Self, wanted: Self) {
+        for edit in Edit::all_of(&present.permanent.clone().into()) {
+            set(&mut self.permanent, &edit.keys, &Value::Null);
+        }
+        for edit in Edit::all_of(&wanted.permanent.into()) {
+            set(&mut self.permanent, &edit.keys, &edit.value);
+        }
+        self.temporary.retain_mut(|change| {
+            let parts = present.temporary.iter().chain(&wanted.temporary);
+            for part in parts.filter(|it| it.version == change.version) {
+                change.edits.retain(|edit| !part.edits.contains(edit));
+            }
+            !change.edits.is_empty()
+        });
+        for part in wanted.temporary {
+            match self
+                .temporary
+                .iter_mut()
+                .find(|it| it.version == part.version)
+            {
+                Some(change) => change.edits.extend(part.edits),
+                None => self.temporary.push(part),
+            }
+        }
+        self.temporary.sort_by_key(|change| change.version);
+    }
+
     /// Replaces the removal of a block by removals of its present settings, so that it does not hide later ones.
     fn with_single_removals(&self, edits: Vec<Edit>) -> Vec<Edit> {
         let (removals, values): (Vec<_>, Vec<_>) =

@@ -49,9 +49,11 @@ fn row(frame: &Frame, entry: &HistoryEntry, is_current: bool) -> Markup {
         }
         td {
             @if entry.layer == ChangedLayer::Api { span.tag { "tenant's own settings" } " " }
+            @if let Some(name) = &entry.name { span.tag { (name) } " " }
             @match (entry.action.as_str(), entry.of_version) {
                 ("rollback", Some(earlier)) => { "Went back to version " (earlier) ". " }
                 ("expiry", Some(earlier)) => { "The change of version " (earlier) " expired. " }
+                ("undo", _) => { "Undid the change with this name. " }
                 ("found", _) => { "Found in the store. " }
                 ("create", _) => { "Created the tenant. " }
                 ("suspend", _) => { "Suspended the tenant. " }

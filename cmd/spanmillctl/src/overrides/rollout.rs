@@ -1,0 +1,286 @@
+//! A staged rollout: changes tenants in growing waves, with a health check after each.
+//!
+//! Its only state is the name of the change in the histories of tenants, so running it again continues it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use api::overrides::{ChangeRequest, HistoryResponse};
+use reqwest::Method;
+
+use super::change::{Mode, overrides_path};
+use super::report::{Report, some_of};
+use super::selection::{Listing, Selection};
+use super::symptoms::Symptoms;
+use crate::api_client::{ApiClient, Request, for_each};
+use crate::text_table::progress;
+
+/// The number of tenants in the first wave.
+const FIRST_WAVE: usize = 5;
+
+/// The factor by which each wave is larger than the one before.
+const GROWTH: usize = 4;
+
+/// The number of tenants whose series a preview estimates. Each can need a trial.
+const ESTIMATED: usize = 3;
+
+/// The tenants and the pace of a rollout.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct RolloutOptions {
+    #[command(flatten)]
+    pub(super) selection: Selection,
+
+    /// Change the selected tenants. Without this, the command only previews
+    #[arg(long, requires = "Selection")]
+    yes: bool,
+
+    /// How long to wait after each wave before the changed tenants are checked. 0s checks nothing
+    #[arg(long, value_name = "TIME", default_value = "90s", value_parser = humantime::parse_duration, requires = "Selection")]
+    watch: Duration,
+
+    /// Continue while at most this many tenants fail, begin to overflow or lose their metrics
+    #[arg(
+        long,
+        value_name = "TENANTS",
+        default_value_t = 0,
+        requires = "Selection"
+    )]
+    tolerate: usize,
+}
+
+struct Rollout<'a> {
+    client: &'a ApiClient,
+    options: &'a RolloutOptions,
+    change: &'a ChangeRequest,
+    listing: Listing,
+    /// The selected tenants without the change.
+    pending: Vec<String>,
+    /// The tenants with the change, and their symptoms before it.
+    changed: BTreeMap<String, Symptoms>,
+    report: Report,
+}
+
+impl RolloutOptions {
+    /// Previews or makes a change for the selected tenants.
+    pub(super) async fn run(
+        &self,
+        client: &ApiClient,
+        change: &ChangeRequest,
+        is_dry_run: bool,
+        trial: Duration,
+    ) -> anyhow::Result<Report> {
+        let name = change.name.as_deref().context(
+            "a change of many tenants needs --name, by which you can continue and undo it",
+        )?;
+        let mut rollout = Rollout {
+            client,
+            options: self,
+            change,
+            listing: Listing::read(client).await?,
+            pending: Vec::new(),
+            changed: BTreeMap::new(),
+            report: Report::default(),
+        };
+        rollout.read_progress(name).await?;
+        if is_dry_run || !self.yes {
+            rollout.preview(trial).await;
+            rollout.report.is_incomplete |= !is_dry_run;
+            return Ok(rollout.report);
+        }
+        let result = rollout.change_in_waves().await;
+        let mut report = rollout.report;
+        report.summary.push(format!(
+            "Tenants with the change {name}: {}, of which {} are new.",
+            rollout.changed.len(),
+            report.stored()
+        ));
+        if let Err(error) = result {
+            report.is_incomplete = true;
+            report.summary.extend([
+                format!("Stopped: {error:#}."),
+                format!("Run the command again to continue, or take the change back: spanmillctl overrides undo {name} --all-tenants"),
+            ]);
+        }
+        Ok(report)
+    }
+}
+
+impl Rollout<'_> {
+    /// Finds the tenants that have the change, and those that need it.
+    async fn read_progress(&mut self, name: &str) -> anyhow::Result<()> {
+        let (client, selection) = (self.client, &self.options.selection);
+        let mut candidates = selection.clone();
+        // A change of the plan takes tenants out of the selection, but they still have to be watched.
+        if self.change.settings.contains_key("plan") {
+            candidates.on_plan = None;
+        }
+        let candidates = candidates.resolve(&self.listing)?;
+        progress(&format!(
+            "Reading the history of {} tenants",
+            candidates.len()
+        ));
+        let read = async |tenant: &String| {
+            let request = Request::operator(&format!("{}/history", overrides_path(tenant)));
+            let history: HistoryResponse = client.send(&request).await?.parse()?;
+            let last = history
+                .entries
+                .into_iter()
+                .find(|it| it.name.as_deref() == Some(name));
+            anyhow::Ok(last.filter(|it| it.action != "undo"))
+        };
+        for (tenant, entry) in for_each(candidates, read).await {
+            match entry {
+                Ok(Some(entry)) => {
+                    _ = self
+                        .changed
+                        .insert(tenant, Symptoms::in_comment(&entry.comment))
+                }
+                Ok(None) if selection.matches(&tenant, &self.listing) => self.pending.push(tenant),
+                Ok(None) => {}
+                Err(error) => self.report.fail(&tenant, &error),
+            }
+        }
+        if let Some(tenant) = self.changed.keys().next() {
+            // The server rejects this if the name stands for other settings.
+            client
+                .send(&patch(Mode::Validate, tenant, self.change)?)
+                .await?;
+        } else {
+            ensure!(
+                !self.pending.is_empty() || self.report.is_incomplete,
+                "no selected tenant has this plan; \"spanmillctl tenants\" lists their ids and plans"
+            );
+        }
+        Ok(())
+    }
+
+    /// Validates the change for all pending tenants, and estimates the series of the largest.
+    async fn preview(&mut self, trial: Duration) {
+        let series = |id: &String| self.listing.tenants.get(id).map(|it| it.series.active);
+        self.pending.sort_by_key(|id| std::cmp::Reverse(series(id)));
+        let (largest, others) = self.pending.split_at(ESTIMATED.min(self.pending.len()));
+        let steps = largest.chunks(1).map(|one| (one, Mode::Preview(trial)));
+        for (tenants, mode) in steps
+            .chain([(others, Mode::Validate)])
+            .filter(|(it, _)| !it.is_empty())
+        {
+            progress(&format!("Previewing {}", some_of(tenants)));
+            let request = |tenant: &str| patch(mode, tenant, self.change);
+            self.report
+                .send(self.client, tenants, usize::MAX, request)
+                .await;
+        }
+        self.report.summary.push(format!(
+            "Tenants to change: {}. Changed earlier: {}. Nothing is stored; to start, use --yes without --dry-run.",
+            self.pending.len(),
+            self.changed.len()
+        ));
+    }
+
+    async fn change_in_waves(&mut self) -> anyhow::Result<()> {
+        // Tenants without series come last, because a wave of them would prove nothing.
+        let is_idle = |id: &String| {
+            self.listing
+                .tenants
+                .get(id)
+                .is_none_or(|it| it.series.active == 0)
+        };
+        self.pending.sort_by_key(is_idle);
+        let mut size = FIRST_WAVE.max(self.changed.len());
+        loop {
+            self.check_health().await?;
+            // A tenant may have been deleted, or have got another plan.
+            self.pending
+                .retain(|id| self.options.selection.matches(id, &self.listing));
+            let wave = Vec::from_iter(self.pending.drain(..size.min(self.pending.len())));
+            if wave.is_empty() {
+                return Ok(());
+            }
+            progress(&format!(
+                "Changing {} tenants; {} are done, and {} follow",
+                wave.len(),
+                self.changed.len(),
+                self.pending.len()
+            ));
+            let symptoms = |id: &str| {
+                self.listing
+                    .tenants
+                    .get(id)
+                    .map(Symptoms::of)
+                    .unwrap_or_default()
+            };
+            let request = |tenant: &str| {
+                let comment = symptoms(tenant).add_to(&self.change.comment);
+                patch(
+                    Mode::Store,
+                    tenant,
+                    &ChangeRequest {
+                        comment,
+                        ..self.change.clone()
+                    },
+                )
+            };
+            let earlier = self.report.results.len();
+            self.report
+                .send(self.client, &wave, self.options.tolerate, request)
+                .await;
+            for result in self.report.results.iter().skip(earlier) {
+                self.changed
+                    .insert(result.tenant.clone(), symptoms(&result.tenant));
+            }
+            size = size.saturating_mul(GROWTH);
+        }
+    }
+
+    /// Waits for the change to show its effect, and fails if too many tenants have new symptoms.
+    async fn check_health(&mut self) -> anyhow::Result<()> {
+        self.check_tolerance()?;
+        let watch = self.options.watch;
+        if !self.changed.is_empty() && !watch.is_zero() {
+            progress(&format!(
+                "Watching {} tenants for {}",
+                self.changed.len(),
+                humantime::format_duration(watch)
+            ));
+            tokio::time::sleep(watch).await;
+        }
+        self.listing = Listing::read(self.client).await?;
+        if watch.is_zero() {
+            return Ok(());
+        }
+        let silent = Vec::from_iter(self.listing.missing.iter().map(|it| &it.node));
+        ensure!(
+            silent.is_empty(),
+            "the tenants on {} cannot be checked; wait for these nodes, or skip all checks with --watch 0s",
+            some_of(&silent)
+        );
+        for (tenant, before) in &self.changed {
+            let new = self
+                .listing
+                .tenants
+                .get(tenant)
+                .map(|it| Symptoms::of(it).since(before));
+            if let Some(new) = new.filter(|it| !it.is_empty()) {
+                self.report
+                    .problems
+                    .insert(tenant.clone(), format!("since the change: {new}"));
+            }
+        }
+        self.check_tolerance()
+    }
+
+    fn check_tolerance(&self) -> anyhow::Result<()> {
+        let count = self.report.problems.len();
+        ensure!(
+            count <= self.options.tolerate,
+            "the tenants above have problems; correct them, or accept them with --tolerate {count}"
+        );
+        Ok(())
+    }
+}
+
+fn patch(mode: Mode, tenant: &str, change: &ChangeRequest) -> anyhow::Result<Request> {
+    mode.request(&overrides_path(tenant))
+        .json(Method::PATCH, change)
+}

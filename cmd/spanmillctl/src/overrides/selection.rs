@@ -1,0 +1,208 @@
+//! Selects tenants by plan, pattern, list and percentage.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use api::tenants::{MissingNode, TenantResponse, TenantsResponse};
+use clap::builder::NonEmptyStringValueParser;
+use model::TenantId;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::report::some_of;
+use crate::api_client::{ApiClient, Request, path};
+
+/// The conditions for tenants. A tenant has to meet all of them.
+#[derive(Clone, Debug, Default, PartialEq, clap::Args)]
+#[command(next_help_heading = "Many tenants")]
+pub(super) struct Selection {
+    /// Select all tenants
+    #[arg(long)]
+    all_tenants: bool,
+
+    /// Select the tenants that have this plan
+    #[arg(long, value_name = "PLAN", value_parser = NonEmptyStringValueParser::new())]
+    pub(super) on_plan: Option<String>,
+
+    /// Select the tenants whose whole id matches, such as 'team-*'. A * stands for any text
+    #[arg(long, value_name = "PATTERN", value_parser = NonEmptyStringValueParser::new())]
+    matching: Option<String>,
+
+    /// Select these tenants, separated by commas
+    #[arg(long, value_name = "IDS", conflicts_with = "tenants_file")]
+    tenants: Option<String>,
+
+    /// Select the tenants in a file, one on each line
+    #[arg(long, value_name = "FILE")]
+    tenants_file: Option<PathBuf>,
+
+    /// Select about this percentage of them. A higher one includes the tenants of a lower one
+    #[arg(long, value_parser = parse_percent)]
+    percent: Option<u64>,
+}
+
+/// All pages of the list of tenants.
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    pub(super) tenants: BTreeMap<String, TenantResponse>,
+    pub(super) missing: Vec<MissingNode>,
+}
+
+impl Selection {
+    /// Returns whether the command is for many tenants.
+    pub(super) fn is_given(&self) -> bool {
+        *self != Self::default()
+    }
+
+    /// Returns the selected ids. Rejects an empty result, and a list with unknown tenants.
+    pub(super) fn resolve(&self, listing: &Listing) -> anyhow::Result<BTreeSet<String>> {
+        let mut ids = match (&self.tenants, &self.tenants_file) {
+            (Some(text), _) => parse_list(text).context("--tenants")?,
+            (None, Some(file)) => parse_list(&settings::read_text(file)?)
+                .with_context(|| file.display().to_string())?,
+            (None, None) => listing.tenants.keys().cloned().collect(),
+        };
+        let unknown = Vec::from_iter(ids.iter().filter(|id| !listing.tenants.contains_key(*id)));
+        ensure!(
+            unknown.is_empty(),
+            "these tenants are unknown or deleted: {}. Check their letter case, or remove them from the list",
+            some_of(&unknown)
+        );
+        ids.retain(|id| self.matches(id, listing));
+        ensure!(
+            !ids.is_empty(),
+            "no tenant is selected; \"spanmillctl tenants\" lists their ids and plans"
+        );
+        Ok(ids)
+    }
+
+    /// Returns whether a tenant exists, and meets the conditions other than the list.
+    pub(super) fn matches(&self, id: &str, listing: &Listing) -> bool {
+        let Some(status) = listing.tenants.get(id) else {
+            return false;
+        };
+        let has_plan = |plan: &str| status.plan.as_deref() == Some(plan.trim());
+        self.on_plan.as_deref().is_none_or(has_plan)
+            && self
+                .matching
+                .as_deref()
+                .is_none_or(|it| matches_pattern(it.trim(), id))
+            && self
+                .percent
+                .is_none_or(|percent| xxh3_64(id.as_bytes()) % 100 < percent)
+    }
+}
+
+impl Listing {
+    /// Reads the tenants that are not deleted.
+    pub(super) async fn read(client: &ApiClient) -> anyhow::Result<Self> {
+        Self::in_state(client, "").await
+    }
+
+    /// Reads the tenants in a state.
+    pub(super) async fn in_state(client: &ApiClient, state: &str) -> anyhow::Result<Self> {
+        let (mut listing, mut next) = (Self::default(), Some(String::new()));
+        while let Some(after) = next {
+            let query = [("limit", "1000"), ("state", state), ("after", &after)];
+            let request = Request::operator(&path("/api/v1/tenants", &query)?);
+            let page: TenantsResponse = client.send(&request).await?.parse()?;
+            listing
+                .tenants
+                .extend(page.tenants.into_iter().map(|it| (it.tenant.clone(), it)));
+            MissingNode::add(&mut listing.missing, page.missing);
+            next = page.next;
+        }
+        Ok(listing)
+    }
+}
+
+fn parse_percent(text: &str) -> Result<u64, &'static str> {
+    let number = text.trim().trim_end_matches(['%', ' ']).parse().ok();
+    number
+        .filter(|it| (1..=100).contains(it))
+        .ok_or("must be a whole number from 1 to 100")
+}
+
+/// Parses ids as editors and spreadsheets save them. No id can contain one of the separators.
+fn parse_list(text: &str) -> anyhow::Result<BTreeSet<String>> {
+    let lines = text
+        .split(['\n', '\r'])
+        .filter_map(|line| line.split('#').next());
+    lines
+        .flat_map(|line| line.split(|it: char| it.is_whitespace() || ",;\"\u{feff}".contains(it)))
+        .filter(|id| !id.is_empty())
+        .map(|id| {
+            Ok(TenantId::parse(id)
+                .with_context(|| format!("{id:?}"))?
+                .to_string())
+        })
+        .collect()
+}
+
+fn matches_pattern(pattern: &str, id: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let (Some(first), Some(last)) = (parts.next(), parts.next_back()) else {
+        return pattern == id;
+    };
+    id.strip_prefix(first)
+        .and_then(|rest| parts.try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)))
+        .is_some_and(|rest| rest.ends_with(last))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+
+    #[test]
+    fn saved_lists_work_like_clean_ones() {
+        let saved = parse_list("\u{feff}a\r\n\r\n\"b\";c,,\ta # x\rd");
+        assert_eq!(Vec::from_iter(saved.unwrap()), ["a", "b", "c", "d"]);
+        assert_eq!(parse_list("a b/c").unwrap_err().to_string(), "\"b/c\"");
+    }
+
+    #[test]
+    fn higher_percentage_includes_the_lower_one() {
+        let tenants = (0..2_000).map(|it| (format!("t{it}"), TenantResponse::default()));
+        let listing = Listing {
+            tenants: tenants.collect(),
+            missing: Vec::new(),
+        };
+        let [few, half, all] = [10, 50, 100].map(|percent| {
+            let selection = Selection {
+                percent: Some(percent),
+                ..Selection::default()
+            };
+            selection.resolve(&listing).unwrap()
+        });
+        assert!(few.is_subset(&half) && (140..260).contains(&few.len()));
+        assert_eq!(all.len(), 2_000);
+    }
+
+    #[test]
+    fn forall_patterns_matching_equals_backtracking() {
+        fn model(pattern: &[u8], id: &[u8]) -> bool {
+            match pattern {
+                [] => id.is_empty(),
+                [b'*', rest @ ..] => (0..=id.len()).any(|skip| model(rest, &id[skip..])),
+                [first, rest @ ..] => id.first() == Some(first) && model(rest, &id[1..]),
+            }
+        }
+        let mut random = StdRng::seed_from_u64(1);
+        for _ in 0..5_000 {
+            let [pattern, id] = [3, 2].map(|letters| {
+                let length = random.random_range(0..6);
+                String::from_iter(
+                    (0..length).map(|_| ['a', 'b', '*'][random.random_range(0..letters)]),
+                )
+            });
+            assert_eq!(
+                matches_pattern(&pattern, &id),
+                model(pattern.as_bytes(), id.as_bytes()),
+                "{pattern} {id}"
+            );
+        }
+    }
+}

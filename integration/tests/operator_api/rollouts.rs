@@ -1,0 +1,138 @@
+//! Changes of many tenants with `spanmillctl`.
+
+use std::fs;
+use std::time::Duration;
+
+use tempfile::NamedTempFile;
+
+use super::usage::{config, control, spans};
+use super::*;
+
+const PLANS: &str = "plans:
+  free: {metrics_generator: {max_active_series: 500}}
+  pro: {metrics_generator: {max_active_series: 9000}}
+overrides: {'*': {plan: free}}";
+
+async fn start() -> anyhow::Result<(Spanmill, NamedTempFile)> {
+    let (file, mut config) = (NamedTempFile::new()?, config());
+    fs::write(&file, PLANS)?;
+    config["overrides"]["per_tenant_override_config"] = json!(file.path());
+    Ok((
+        Spanmill::builder()
+            .config(&config.to_string())
+            .start()
+            .await?,
+        file,
+    ))
+}
+
+/// Runs `steps` while the tenants `t0`, `t1` and so on send spans.
+async fn under_load(
+    spanmill: &Spanmill,
+    tenants: usize,
+    steps: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let client = client();
+    let round = async || {
+        for index in 0..tenants {
+            let request = client
+                .post(spanmill.otlp_http())
+                .header("X-Scope-OrgID", format!("t{index}"));
+            text_of(
+                request
+                    .header("Content-Type", "application/json")
+                    .body(spans(0)),
+            )
+            .await?;
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        anyhow::Ok(())
+    };
+    round().await?;
+    let load = async {
+        loop {
+            round().await?;
+        }
+    };
+    tokio::select! {
+        result = steps => result,
+        result = load => result,
+    }
+}
+
+async fn stored(url: &str, tenant: &str) -> anyhow::Result<Value> {
+    let request = client().get(format!("{url}/api/v1/tenants/{tenant}/overrides"));
+    Ok(json_of(request).await?["settings"].take())
+}
+
+async fn fails(url: &str, arguments: &str, part: &str) {
+    let error = control(url, arguments).await.unwrap_err().to_string();
+    assert!(error.contains(part), "{arguments}: {error}");
+}
+
+#[tokio::test]
+async fn undo_for_500_tenants_keeps_the_plans_that_changed_meanwhile() -> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let url = spanmill.admin("");
+    let steps = async {
+        let set = "overrides set metrics_generator.max_active_series=700 --name more --matching t* --watch 1s";
+        fails(&url, set, "Tenants to change: 500.").await;
+        let mut changed = Vec::new();
+        for (percent, upgraded) in [(20, 0..10), (100, 10..20)] {
+            let report = control(&url, &format!("{set} --percent {percent} --yes --json")).await?;
+            changed.push(
+                serde_json::from_str::<Value>(&report)?["results"]
+                    .as_array()
+                    .unwrap()
+                    .len(),
+            );
+            for index in upgraded {
+                control(&url, &format!("overrides set --plan pro --tenant t{index}")).await?;
+            }
+        }
+        assert!(
+            (60..140).contains(&changed[0]) && changed[0] + changed[1] == 500,
+            "{changed:?}"
+        );
+        control(
+            &url,
+            "overrides set metrics_generator.max_active_series=800 --tenant t20",
+        )
+        .await?;
+        let undone = control(&url, "overrides undo more --all-tenants").await?;
+        assert!(
+            undone.contains("t20:\nconflict")
+                && undone.contains("Undone now: 500. With conflicts: 1."),
+            "{undone}"
+        );
+        for index in 0..500 {
+            let want = match index {
+                0..20 => json!({"plan": "pro"}),
+                20 => json!({"metrics_generator": {"max_active_series": 800}}),
+                _ => json!({}),
+            };
+            assert_eq!(stored(&url, &format!("t{index}")).await?, want, "t{index}");
+        }
+        Ok(())
+    };
+    under_load(&spanmill, 500, Box::pin(steps)).await
+}
+
+#[tokio::test]
+async fn harmful_change_stops_after_the_first_wave_also_when_it_is_repeated() -> anyhow::Result<()>
+{
+    let (spanmill, _file) = start().await?;
+    let url = spanmill.admin("");
+    let steps = async {
+        let set = "overrides set metrics_generator.allowed_processors=[] --name none --on-plan free --watch 1s --yes";
+        fails(&url, set, "5, of which 5 are new").await;
+        fails(&url, set, "5, of which 0 are new").await;
+        let accepted = control(&url, &format!("{set} --tolerate 8")).await?;
+        assert!(
+            accepted.contains("8, of which 3 are new") && accepted.contains("no processor"),
+            "{accepted}"
+        );
+        Ok(())
+    };
+    under_load(&spanmill, 8, Box::pin(steps)).await
+}

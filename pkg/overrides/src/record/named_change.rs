@@ -1,0 +1,106 @@
+//! Named changes, and their undo by a three-way merge, as in `git revert`.
+//!
+//! The name is a label at the end of an entry's id. Version 0.2.0 keeps that text when it rewrites a record, whereas
+//! it would drop a new field and reject a new action.
+
+use std::collections::BTreeSet;
+
+use api::overrides::ChangedLayer;
+
+use super::timed_settings::TimedSettings;
+use super::{Entry, Record};
+use crate::attribution::Action;
+
+/// The first word in the label of a named change.
+pub(crate) const CHANGE: &str = "change";
+
+/// The first word in the label of its undo.
+pub(crate) const UNDO: &str = "undo";
+
+/// The result of undoing a change.
+#[derive(Debug)]
+pub(crate) struct Undone {
+    /// The version of the change.
+    pub(crate) version: u64,
+    pub(crate) settings: TimedSettings,
+    /// The dotted paths of the settings that keep a later value.
+    pub(crate) conflicts: Vec<String>,
+}
+
+impl Record {
+    /// Returns the change with a name, unless it was undone.
+    pub(crate) fn named(&self, name: &str) -> Option<&Entry> {
+        self.entries(ChangedLayer::Operator)
+            .rfind(|entry| entry.label().is_some_and(|(_, own)| own == name))
+            .filter(|entry| !entry.is_undo() && !entry.is_baseline)
+    }
+
+    /// Returns whether old changes by operators have been dropped.
+    pub(crate) fn is_trimmed(&self) -> bool {
+        self.entries(ChangedLayer::Operator)
+            .any(|entry| entry.is_baseline)
+    }
+
+    /// Returns the settings without the last change of a name; `None` if the history does not have one.
+    pub(crate) fn undo(&self, name: &str, now_ms: i64) -> Option<Undone> {
+        let entries = Vec::from_iter(self.entries(ChangedLayer::Operator));
+        let is_named = |entry: &&Entry| entry.label() == Some((CHANGE, name)) && !entry.is_baseline;
+        let (earlier, rest) = entries.split_at(entries.iter().rposition(is_named)?);
+        let (change, later) = rest.split_first()?;
+        // Later temporary changes are no conflict: they stay on top, and the old value applies when they end.
+        let comparable = |settings: &TimedSettings| {
+            let mut settings = settings.clone();
+            settings.expire(now_ms);
+            settings.temporary.retain(|it| it.version <= change.version);
+            settings
+        };
+        let before = earlier
+            .last()
+            .map(|it| comparable(&it.settings))
+            .unwrap_or_default();
+        let after = comparable(&change.settings);
+        let later = Vec::from_iter(later.iter().map(|it| (it, comparable(&it.settings))));
+        let (mut settings, mut conflicts) = (self.settings.clone(), Vec::new());
+        for keys in BTreeSet::from_iter(before.paths().chain(after.paths())) {
+            let (old, new) = (before.only(&keys), after.only(&keys));
+            if old == new {
+                continue;
+            }
+            // An operator who has set the same value again wants it. An undo or a rollback only uncovers it.
+            let (mut current, mut is_chosen) = (new.clone(), false);
+            for (entry, settings) in &later {
+                let next = settings.only(&keys);
+                if next != current {
+                    is_chosen = !entry.is_undo() && !matches!(entry.action, Action::Rollback(_));
+                    current = next;
+                }
+            }
+            if current == new && !is_chosen {
+                settings.replace_part(&new, old);
+            } else if current != old {
+                conflicts.push(keys.join("."));
+            }
+        }
+        Some(Undone {
+            version: change.version,
+            settings,
+            conflicts,
+        })
+    }
+}
+
+impl Entry {
+    /// Returns [`CHANGE`] or [`UNDO`], and the name.
+    pub(super) fn label(&self) -> Option<(&str, &str)> {
+        self.id.split_once(' ')?.1.split_once(' ')
+    }
+
+    pub(super) fn is_undo(&self) -> bool {
+        matches!(self.label(), Some((UNDO, _)))
+    }
+}
+
+/// Returns the id of an entry with a label.
+pub(crate) fn labelled(id: &str, kind: &str, name: &str) -> String {
+    format!("{id} {kind} {name}")
+}
