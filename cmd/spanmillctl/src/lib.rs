@@ -129,7 +129,8 @@ impl Args {
 /// Runs the command in the arguments of the process.
 pub fn main() -> ExitCode {
     let args: Args = manual::parse();
-    let failure = match args.command {
+    let failure = match &args.command {
+        Command::Overrides(args) => args.failure(),
         Command::Compare(_) => ExitCode::from(compare::FAILURE),
         Command::Status(_) => ExitCode::from(status::FAILURE),
         _ => ExitCode::FAILURE,
@@ -175,6 +176,7 @@ fn run(args: Args) -> anyhow::Result<(String, ExitCode)> {
         Command::Tenant(args) => block_on(tenants::one(&args, &client()?)),
         Command::Tenants(args) => block_on(tenants::run(&args, &client()?)),
         Command::Trace(args) => block_on(trace::run(&args, &client()?)),
+        Command::TraceSpan(args) if args.live => block_on(trace_span::run_live(args, &client()?)),
         Command::TraceSpan(args) => trace_span::run(&args.for_tenant(target.tenant.as_deref())?),
         Command::Usage(args) => block_on(usage::run(&args, target.tenant.is_some(), &client()?)),
     };

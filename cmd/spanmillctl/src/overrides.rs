@@ -13,6 +13,10 @@ mod rollout;
 mod selection;
 mod settings_table;
 mod symptoms;
+mod tenants_file;
+
+/// The exit code of `diff` after an error, because 1 means that there are differences.
+const DIFF_FAILURE: u8 = 2;
 
 /// Shows and changes the settings of a tenant
 ///
@@ -43,15 +47,28 @@ enum Command {
     History,
     Rollback(change::Rollback),
     Undo(change::Undo),
+    /// Shows what `apply` would change. Exits with 0 if nothing, with 1 otherwise, and with 2 after an error
+    Diff(tenants_file::Args),
+    /// Creates the tenants of a file, and gives them its plans and settings
+    Apply(tenants_file::Args),
 }
 
 impl Args {
+    /// Returns the exit code after an error.
+    pub(crate) fn failure(&self) -> ExitCode {
+        match self.command {
+            Some(Command::Diff(_)) => DIFF_FAILURE.into(),
+            _ => ExitCode::FAILURE,
+        }
+    }
+
     /// Returns whether the command selects its tenants itself.
     pub(crate) fn is_for_many(&self) -> bool {
         match &self.command {
             Some(Command::Set(set)) => set.options.rollout.selection.is_given(),
             Some(Command::Unset(unset)) => unset.options.rollout.selection.is_given(),
             Some(Command::Undo(undo)) => undo.selection.is_given(),
+            Some(Command::Diff(_) | Command::Apply(_)) => true,
             Some(Command::History | Command::Rollback(_)) | None => false,
         }
     }
@@ -82,6 +99,16 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<(Stri
             return unset.options.run(unset.patch()?, client, output).await;
         }
         Some(Command::Undo(undo)) => return undo.run(client).await?.finish(output),
+        Some(Command::Apply(file)) => return file.apply(client).await?.finish(output),
+        Some(Command::Diff(file)) => {
+            let report = file.diff(client).await?;
+            let code = if report.is_incomplete {
+                DIFF_FAILURE
+            } else {
+                u8::from(!report.results.is_empty())
+            };
+            return Ok((report.finish(output)?.0, code.into()));
+        }
     };
     Ok((text?, ExitCode::SUCCESS))
 }

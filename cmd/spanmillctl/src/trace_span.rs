@@ -4,11 +4,16 @@ use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, anyhow, ensure};
+use api::tenants::EffectiveSetting;
 use app::config::Loaded;
 use app::{Options, StartError};
 use distributor::conversion::zipkin;
 use generator::explain::{ExplainRequest, explain};
 use model::TenantId;
+use overrides::TenantConfig;
+
+use crate::api_client::{ApiClient, Request};
+use crate::text_table::progress;
 
 mod explanation_text;
 mod input;
@@ -17,7 +22,7 @@ mod input;
 ///
 /// The spans of the file pass through spanmill's processors, as the first spans of a new tenant.
 /// Nothing is sent, and no running spanmill is needed. The reasons are those that spanmill counts
-/// in /metrics. Settings and plans from `overrides set` do not apply.
+/// in /metrics. Settings and plans from `overrides set` apply only with --live.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// OTLP in protobuf or JSON, such as a file of the Collector's file exporter. Or the JSON of Zipkin or
@@ -36,6 +41,10 @@ pub(crate) struct Args {
     /// File with the tenant's own settings in JSON, as GET /api/overrides returns them
     #[arg(long, value_name = "FILE")]
     own_settings: Option<PathBuf>,
+
+    /// Use the tenant's settings that are in force in a running spanmill, with those from both APIs
+    #[arg(long, conflicts_with = "own_settings")]
+    pub(crate) live: bool,
 
     /// Replace ${NAME} and ${NAME:-default} in both files by environment variables
     #[arg(long = "config.expand-env")]
@@ -63,6 +72,20 @@ impl Args {
 
 /// Runs the command and returns the text to print.
 pub(crate) fn run(args: &Args) -> anyhow::Result<String> {
+    explain_with(args, None)
+}
+
+/// Runs the command with the settings of a server.
+pub(crate) async fn run_live(mut args: Args, client: &ApiClient) -> anyhow::Result<String> {
+    args.tenant = client.tenant().await?;
+    let request = Request::operator(&format!("/api/v1/tenants/{}/settings", args.tenant));
+    let listed: Vec<EffectiveSetting> = client.send(&request).await?.parse()?;
+    let config = overrides::config_in_force(&listed)
+        .context("cannot read the server's settings; use the spanmillctl of its version")?;
+    explain_with(&args, Some(config))
+}
+
+fn explain_with(args: &Args, in_force: Option<TenantConfig>) -> anyhow::Result<String> {
     let options = Options {
         config_file: args.config_file.clone(),
         expand_env: args.expand_env,
@@ -78,8 +101,15 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<String> {
     };
     let invalid = |error: StartError| anyhow!("{}", error.report());
     let loaded = loaded.map_err(invalid)?;
-    let config =
-        overrides::inspect_tenant(&loaded.overrides, &args.tenant, own_settings.as_deref());
+    if in_force.is_none() && loaded.config.overrides.operator_api.enabled {
+        progress(
+            "warning: plans and settings from the API for operators are left out; add --live to use them",
+        );
+    }
+    let config = match in_force {
+        Some(config) => Ok(config.into()),
+        None => overrides::inspect_tenant(&loaded.overrides, &args.tenant, own_settings.as_deref()),
+    };
     let question = ExplainRequest {
         config: config.map_err(StartError::Config).map_err(invalid)?,
         instance_label: loaded.config.instance_id().into(),

@@ -136,3 +136,40 @@ async fn harmful_change_stops_after_the_first_wave_also_when_it_is_repeated() ->
     };
     under_load(&spanmill, 8, Box::pin(steps)).await
 }
+
+#[tokio::test]
+async fn file_is_applied_only_if_it_is_valid_and_removes_only_when_asked() -> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let (url, file) = (spanmill.admin(""), NamedTempFile::new()?);
+    let [diff, apply, prune] = ["diff", "apply", "apply --prune"]
+        .map(|it| format!("overrides {it} {}", file.path().display()));
+    fs::write(&file, "tenants: {a: {plan: pro}, b: {plan: gold}}")?;
+    fails(&url, &apply, "Nothing is stored").await;
+    fs::write(&file, "tenants: {a: {plan: pro}, b: {plan: free}}")?;
+    fails(&url, &diff, "New tenants: a, b").await;
+    control(&url, &apply).await?;
+    control(&url, &diff).await?;
+    fs::write(&file, "tenants: {a: {}}")?;
+    for (command, want) in [(apply, json!({"plan": "pro"})), (prune, json!({}))] {
+        control(&url, &command).await?;
+        assert_eq!(
+            [stored(&url, "a").await?, stored(&url, "b").await?],
+            [want, json!({"plan": "free"})]
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn trace_span_uses_a_filter_from_the_api() -> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let filter = json!({"exclude": {"match_type": "strict", "attributes": [{"key": "name", "value": "pay"}]}});
+    let settings = json!({"processor": {"span_metrics": {"filter_policies": [filter]}}});
+    text_of(patch(&spanmill.admin(OVERRIDES), &settings)).await?;
+    let file = NamedTempFile::new()?;
+    fs::write(&file, spans(0))?;
+    let command = format!("trace-span --live --tenant acme {}", file.path().display());
+    let text = control(&spanmill.admin(""), &command).await?;
+    assert!(text.contains("span_metrics_filtered"), "{text}");
+    Ok(())
+}

@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
+use api::tenants::EffectiveSetting;
 use model::TenantId;
-use settings::Problems;
+use serde_json::{Map, Value};
+use settings::{Problem, Problems};
 use tenant_config::TenantConfig;
+use tenant_config::overrides_document::{OverridesDocument, to_public_json};
 
 use crate::current_overrides::Overrides;
 use crate::layer_sources::OverridesSources;
 use crate::metrics::OverridesMetrics;
 use crate::snapshot::Snapshot;
-use crate::user_document::UserDocument;
+use crate::user_document::{UserDocument, canonical};
 
 /// The settings of all tenants, as a starting process would read them.
 #[derive(Debug)]
@@ -81,4 +84,33 @@ pub fn inspect_tenant(
     }
     let config = Arc::clone(snapshot.for_tenant(tenant));
     snapshot.rejections.entry_problems().or(config)
+}
+
+/// Returns the settings that a running node lists for a tenant, to explain spans. The list has no secrets, so the
+/// result cannot reach a destination.
+///
+/// # Errors
+///
+/// The settings that this version does not know.
+pub fn config_in_force(listed: &[EffectiveSetting]) -> Result<TenantConfig, Problems> {
+    let layout = to_public_json(&OverridesDocument::default())?;
+    let mut document = Map::new();
+    for setting in listed {
+        let value = serde_json::from_str(&setting.value)
+            .map_err(|error| Problem::new(&setting.path, error.to_string()))?;
+        insert(&mut document, &layout, &setting.path, value);
+    }
+    Ok(settings::decode::<OverridesDocument>(&canonical(&document.into()))?.into())
+}
+
+/// Inserts a value at a dotted path. Only the blocks of `layout` split it, because the key of a map can have dots.
+fn insert(block: &mut Map<String, Value>, layout: &Value, path: &str, value: Value) {
+    if let Some((key, below)) = path.split_once('.')
+        && let Some(layout) = layout.get(key)
+        && let Value::Object(inner) = block.entry(key).or_insert_with(|| Map::new().into())
+    {
+        insert(inner, layout, below, value);
+    } else {
+        block.insert(path.to_owned(), value);
+    }
 }

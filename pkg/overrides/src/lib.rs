@@ -52,12 +52,16 @@ pub use dependencies::StoredLayersDependencies;
 pub use document_store::config::UserConfigurableConfig;
 pub use document_store::{IfMatch, MAX_DOCUMENT_BYTES, StoreError, Version};
 pub use error::UserOverridesError;
-pub use inspection::{InspectedOverrides, check_runtime_file, inspect, inspect_tenant};
+pub use inspection::{
+    InspectedOverrides, check_runtime_file, config_in_force, inspect, inspect_tenant,
+};
 pub use layer_sources::OverridesSources;
 pub use layer_stack::LayerName;
 pub use metrics::OverridesMetrics;
 pub use named_secrets::NamedSecret;
-pub use operator_overrides::{DryRun, OperatorChange, OperatorOverrides, ProposedLayer};
+pub use operator_overrides::{
+    DryRun, OperatorChange, OperatorOverrides, ProposedLayer, Reconciliation,
+};
 pub use reload_status::{RejectedSetting, Reload, ReloadResult};
 pub use runtime_file::RuntimeFileDocument;
 pub use snapshot::explanation::ExplainedSetting;

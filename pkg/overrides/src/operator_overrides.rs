@@ -4,6 +4,7 @@
 //! writes it on the condition that no other writer was faster.
 
 mod account;
+mod desired_settings;
 mod proposal;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ use crate::record_store::{Loaded, RecordStore};
 use crate::user_configurable::{Change, UserOverrides};
 use crate::write_locks::WriteLocks;
 
+pub use self::desired_settings::Reconciliation;
 pub use self::proposal::ProposedLayer;
 
 /// The settings that the operator changes. Clones share them and are cheap.

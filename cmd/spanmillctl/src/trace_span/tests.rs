@@ -46,6 +46,7 @@ fn args(directory: &Path, spans: &str) -> Args {
         tenant: TenantId::parse("acme").unwrap(),
         config_file: Some(write("config.yaml", CONFIG)),
         own_settings: None,
+        live: false,
         expand_env: false,
         now: None,
         json: false,

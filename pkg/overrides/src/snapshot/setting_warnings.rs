@@ -12,7 +12,7 @@ use settings::{Problem, Problems};
 use tenant_config::TenantConfig;
 use tenant_config::validate_tenant::{query_metrics_warning, staleness_warning};
 
-use crate::key_paths::keys;
+use crate::key_paths::{keys, visit_leaves};
 use crate::layer::{ALL_TENANTS, Layer, path_in_process_block};
 use crate::layer_stack::{LayerName, NamedLayer, deciding_entry};
 use crate::likely_mistakes;
@@ -25,6 +25,8 @@ const LOG_TARGET: &str = "spanmill_overrides::setting_warnings";
 const LOGGED_WARNINGS: usize = 100;
 
 const NOT_ALL_TENANTS: &str = r#"in the API, "*" is one tenant with that name, and no other tenant gets these settings; unset them, and write them below "*" in the runtime file"#;
+
+const HIDDEN_BY_API: &str = r#"has no effect, because an operator has set another value through the API; remove it here, or there with "spanmillctl overrides unset""#;
 
 /// A setting that is in force, but probably does not do what was meant. A tenant may only see those of the
 /// layer [`LayerName::Api`].
@@ -202,6 +204,7 @@ impl Snapshot {
             }
             found.extend(subject.in_layer((name, layer), &below));
         }
+        found.extend(subject.hidden_in_entry());
         found.extend(subject.conflicts(self.for_tenant(tenant)));
         found.extend(subject.headers(self.for_tenant(tenant)));
         found.extend(subject.sent_metrics(LayerName::Tenant.., self.for_tenant(tenant)));
@@ -259,6 +262,31 @@ impl<'a> Subject<'a> {
         };
         let found = found.into_iter();
         found.map(|problem| self.warning(layer, problem)).collect()
+    }
+
+    /// Returns a warning for each setting of the tenant's entry to which the operator's layer gives another value.
+    fn hidden_in_entry(&self) -> Vec<SettingWarning> {
+        let layer = |wanted| self.layers.iter().find(|(name, _)| *name == wanted);
+        let mut found = Vec::new();
+        if let (Some(entry), Some((_, operator))) =
+            (layer(LayerName::Tenant), layer(LayerName::Operator))
+        {
+            visit_leaves(
+                &entry.1.node().to_json(),
+                &mut Vec::new(),
+                &mut |keys, value| {
+                    let stronger = deciding_entry(operator.node(), keys);
+                    if !value.is_object()
+                        && stronger.is_some_and(|it| it.value().to_json() != *value)
+                    {
+                        found.push(
+                            self.warning(*entry, Problem::new(keys.join("."), HIDDEN_BY_API)),
+                        );
+                    }
+                },
+            );
+        }
+        found
     }
 
     /// Returns the warnings about two settings that do not fit together. Each is about the one in the stronger layer.

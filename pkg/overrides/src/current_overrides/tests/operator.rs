@@ -152,3 +152,60 @@ fn tenant_keeps_its_plan_until_this_node_has_the_new_one() {
     };
     assert!(may_select("c") && !may_select("a"));
 }
+
+#[test]
+fn forall_changes_an_entry_has_a_warning_exactly_while_the_api_hides_it() {
+    use rand::{RngExt as _, SeedableRng as _};
+
+    let mut random = rand::rngs::StdRng::seed_from_u64(1);
+    let mut harness = Harness::new(CONFIG, FILE);
+    let (mut in_file, mut in_api) = (Some("pro"), None);
+    for _ in 0..100 {
+        let plan = [None, Some("free"), Some("pro")][random.random_range(0..3)];
+        let document = plan.map_or(json!({}), |plan| json!({"plan": plan}));
+        if random.random() {
+            in_file = plan;
+            harness.reload(&FILE.replace("a: {plan: pro}", &format!("a: {document}")));
+        } else {
+            in_api = plan;
+            harness.store("a", &document);
+        }
+        let warnings = harness.reloader.overrides.warnings(None);
+        let is_listed = warnings.iter().any(|it| it.path == "overrides.a.plan");
+        assert_eq!(
+            is_listed,
+            in_file.zip(in_api).is_some_and(|(file, api)| file != api)
+        );
+    }
+}
+
+#[test]
+fn listed_settings_give_the_settings_in_force() {
+    let config = "metrics_generator:
+  storage:
+    remote_write:
+      - url: 'http://all/write?key=1'
+        basic_auth: {username: a, password: b}
+        headers: {X-Key: c}
+        write_relabel_configs: [{action: drop, source_labels: [a], regex: b.*}]
+overrides: {defaults: {metrics_generator: {remote_write_headers: {X-Other: d}}}}";
+    let harness = Harness::new(config, FILE);
+    let filter = json!({"exclude": {"match_type": "strict", "attributes": [{"key": "name", "value": "pay"}]}});
+    let span_metrics = json!({"dimensions": ["a.b"], "filter_policies": [filter], "relabel_configs": [{"action": "labeldrop", "regex": "a_b"}]});
+    harness.store("a", &json!({
+        "cost_attribution": {"dimensions": {"k8s.namespace.name": "namespace"}},
+        "metrics_generator": {"collection_interval": "20s", "processor": {"span_metrics": span_metrics}},
+    }));
+    assert_eq!(harness.rejected("a"), "");
+    let explained = harness.reloader.overrides.explain(&tenant("a")).unwrap();
+    let listed = explained
+        .into_iter()
+        .map(|it| api::tenants::EffectiveSetting {
+            path: it.path,
+            value: it.value.to_string(),
+            ..Default::default()
+        });
+    let config = crate::config_in_force(&Vec::from_iter(listed)).unwrap();
+    assert_eq!(config.span_metrics, harness.get("a").span_metrics);
+    assert_eq!(json!(config), json!(*harness.get("a")));
+}
