@@ -107,6 +107,12 @@ def check_account():
     call("resumeTenant", 200, {}, tenant)
 
 
+def check_backup():
+    for name in call("listBackupParts")["parts"]:
+        part = call("exportBackupPart", arguments={"name": name})
+        assert not call("importBackupPart", 200, part)["is_changed"]
+
+
 def check_log_level():
     level = {"level": "debug", "components": ["deletion"], "expires_in": "1h"}
     assert call("setLogLevel", 200, level, {"scope": "node"})["nodes"][0]["temporary"]
@@ -128,6 +134,7 @@ while not call("getServiceMap")["edges"]:
 check_changes()
 check_reads()
 check_account()
+check_backup()
 check_log_level()
 check_deletion()
 assert succeeded == set(OPERATIONS), f"add calls of {set(OPERATIONS) - succeeded}"

@@ -14,6 +14,7 @@ use spanmill_integration::http::{client, text_of};
 use spanmill_integration::{Spanmill, eventually, python};
 
 mod accounts;
+mod backup;
 mod cluster;
 mod people;
 mod rollouts;

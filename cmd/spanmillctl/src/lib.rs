@@ -10,6 +10,7 @@ use crate::api_client::ApiClient;
 use crate::options::Target;
 
 mod api_client;
+mod backup;
 mod cardinality;
 mod certificates;
 mod check_config;
@@ -52,6 +53,8 @@ struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    #[command(arg = options::hidden_tenant())]
+    Backup(backup::Args),
     Cardinality(cardinality::Args),
     CheckConfig(check_config::Args),
     #[command(arg = options::hidden_tenant())]
@@ -107,7 +110,8 @@ impl Args {
             Command::Tenant(args) => args.name_tenant(&mut target)?,
             Command::Ready => target.url = target.url.or_else(|| variable("SPANMILL_READY_URL")),
             // With --tenant, users would expect these commands to leave other tenants out.
-            Command::Compare(_)
+            Command::Backup(_)
+            | Command::Compare(_)
             | Command::LogLevel(_)
             | Command::PrepareDownscale(_)
             | Command::ReadOnly(_)
@@ -153,6 +157,7 @@ fn run(args: Args) -> anyhow::Result<(String, ExitCode)> {
     let target = args.target(options::variable)?;
     let client = || ApiClient::new(&target);
     let text = match args.command {
+        Command::Backup(args) => block_on(backup::run(&args, &client()?)),
         Command::Cardinality(args) => block_on(cardinality::run(&args, &client()?)),
         Command::CheckConfig(args) => check_config::run(&args),
         Command::Compare(args) => return block_on(compare::run(&args)),

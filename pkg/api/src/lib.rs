@@ -7,6 +7,7 @@
 
 pub mod accounts;
 pub mod attention;
+pub mod backup;
 pub mod condition;
 pub mod kafka;
 pub mod listeners;

@@ -148,6 +148,7 @@ impl TenantDeletionService {
         };
         let records_in = |name| TenantTimestamps::open(has_disk.then(|| places.storage.join(name)));
         let (deleted, allowed) = (records_in(DELETED_DIR), records_in(ALLOWED_DIR));
+        dependencies.adopt_tombstones(&places, &deleted, &allowed, now_ms(&clock));
         let generator = dependencies
             .local_generator
             .as_ref()

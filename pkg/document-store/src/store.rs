@@ -57,6 +57,12 @@ const NOTICE: ObjectKind = ObjectKind {
     max_bytes: MAX_DOCUMENT_BYTES,
 };
 
+/// The times at which tenants were deleted and allowed again.
+const TOMBSTONES: ObjectKind = ObjectKind {
+    name: "deletions.json",
+    max_bytes: 64 * MAX_DOCUMENT_BYTES,
+};
+
 /// The random id of the store.
 const ID: ObjectKind = ObjectKind {
     name: "id.txt",
@@ -207,6 +213,11 @@ impl Store {
     /// Returns the same store for the notice about accounts.
     pub fn of_notice(self) -> Self {
         self.below("@notice", NOTICE)
+    }
+
+    /// Returns the same store for the list of deleted tenants.
+    pub fn of_tombstones(self) -> Self {
+        self.below("@deletions", TOMBSTONES)
     }
 
     /// Returns the same store for its id, which can be written while stores differ.

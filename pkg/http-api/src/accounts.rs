@@ -35,7 +35,7 @@ pub fn accept_tokens(accounts: &Accounts, authentication: Authentication) {
     });
 }
 
-fn role_of(role: TokenRole) -> Role {
+pub(crate) fn role_of(role: TokenRole) -> Role {
     match role {
         TokenRole::Write => Role::Write,
         TokenRole::Read => Role::Read,

@@ -31,6 +31,7 @@ pub mod web_pages;
 
 mod api_routes;
 mod attention;
+pub mod backup;
 mod kafka_status;
 mod rejection;
 mod request_origin;

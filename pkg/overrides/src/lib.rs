@@ -12,6 +12,7 @@
 
 mod accounts;
 mod attribution;
+pub mod backup_file;
 pub mod config;
 pub mod current_overrides;
 mod dependencies;
@@ -38,6 +39,7 @@ mod snapshot;
 mod store_identity;
 mod stored_layers;
 mod tempo_flat_keys;
+mod tombstones;
 mod usage_store;
 pub mod user_configurable;
 mod user_document;
@@ -79,6 +81,7 @@ pub use tenant_config::{
     RemoteWriteHeaders, ServiceGraphsConfig, SpanMetricsConfig, SpanNameSanitization, TenantConfig,
     VirtualNodes,
 };
+pub use tombstones::{Tombstone, TombstoneStore, Tombstones};
 pub use usage_store::{Month, UsageStore};
 pub use user_configurable::{Change, Changed, StoredOverrides, UserOverrides};
 pub use user_document::{ChangedSetting, UserDocument};

@@ -4,6 +4,7 @@
 //! writes it on the condition that no other writer was faster.
 
 mod account;
+mod backup;
 mod desired_settings;
 mod proposal;
 
@@ -34,6 +35,7 @@ use crate::record_store::{Loaded, RecordStore};
 use crate::user_configurable::{Change, UserOverrides};
 use crate::write_locks::WriteLocks;
 
+pub use self::backup::ImportPlan;
 pub use self::desired_settings::Reconciliation;
 pub use self::proposal::ProposedLayer;
 
@@ -243,6 +245,7 @@ impl OperatorOverrides {
                 }
                 // A change of settings must neither resume a tenant nor end its tokens.
                 empty.record.account = self.follower().layer.accounts.get(tenant);
+                empty.record.mark_history_lost(self.records.now_ms());
                 Ok(empty)
             }
             loaded => Ok(loaded?),

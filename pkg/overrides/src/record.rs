@@ -3,6 +3,7 @@
 //! A change by the operator and its entry are one write. A tenant's own settings are another object, so their
 //! entry is an intent log: it is written first, and counts once that object has the version that it names.
 
+mod merge;
 pub(crate) mod named_change;
 pub(crate) mod timed_settings;
 

@@ -14,6 +14,7 @@ use crate::follower::change_notice::ChangeNotice;
 use crate::operator_overrides::OperatorOverrides;
 use crate::record_store::RecordStore;
 use crate::store_identity::StoreIdentity;
+use crate::tombstones::TombstoneStore;
 use crate::usage_store::UsageStore;
 use crate::user_configurable::{Change, UserOverrides};
 
@@ -28,6 +29,8 @@ pub struct StoredLayers {
     pub usage: Option<UsageStore>,
     /// The id of the store, which a cluster has to keep current. `None` if the operator's API is off.
     pub identity: Option<StoreIdentity>,
+    /// The deleted tenants. `None` if the operator's API is off.
+    pub tombstones: Option<TombstoneStore>,
 }
 
 /// The value in gossip.
@@ -69,7 +72,11 @@ impl StoredLayers {
         }
         let mut records = None;
         if config.operator_api.enabled {
-            records = Some(RecordStore::start(shared, &store, dependencies).await?);
+            let (started, tombstones) = tokio::join!(
+                Box::pin(RecordStore::start(shared, &store, dependencies)),
+                TombstoneStore::open(&store)
+            );
+            (records, layers.tombstones) = (Some(started?), Some(tombstones));
             let failures = &dependencies.metrics.user_configurable.store_failing;
             layers.identity = Some(StoreIdentity::new(&store, failures.clone()));
             let (interval, clock) = (

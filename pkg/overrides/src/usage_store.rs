@@ -6,6 +6,7 @@
 
 // Long file: writes and reports of usage share the layout of its objects.
 
+mod backup;
 mod journal;
 
 use std::collections::{BTreeMap, BTreeSet};

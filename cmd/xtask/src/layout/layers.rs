@@ -55,7 +55,7 @@ const OVERRIDES: Layers = &[
         "write_locks",
         "store_identity",
     ],
-    &["accounts", "usage_store"],
+    &["accounts", "usage_store", "tombstones", "backup_file"],
     &["record"],
     &["record_store"],
     &["user_configurable"],

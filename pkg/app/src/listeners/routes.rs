@@ -266,9 +266,10 @@ impl Routes<'_> {
 
     fn admin(&self, address: SocketAddr) -> Router {
         let deletion = http_api::delete_tenant::routes(self.deletion.clone());
+        let backup = http_api::backup::routes(self.operator_api(), self.deletion.clone());
         let mut router = self
             .status_routes(self.pages.clone())
-            .merge(self.once_restored(deletion))
+            .merge(self.once_restored(deletion.merge(backup)))
             .merge(self.operator_routes())
             .merge(self.ui(None));
         if let Some(ring) = &self.pages.ring {

@@ -4,6 +4,7 @@
 //! for missed commands when they are back.
 
 mod catch_up;
+mod stored_commands;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,6 +71,15 @@ impl TenantDeletionService {
     ///
     /// [`DeletionError`] if no node has deleted the tenant.
     pub async fn delete(&self, tenant: &TenantId) -> Result<DeletionResponse, DeletionError> {
+        let response = self.delete_everywhere(tenant).await?;
+        self.store_commands().await;
+        Ok(response)
+    }
+
+    async fn delete_everywhere(
+        &self,
+        tenant: &TenantId,
+    ) -> Result<DeletionResponse, DeletionError> {
         let command = DeletionCommand {
             at_ms: self.next_timestamp(tenant),
             is_first: true,
@@ -107,6 +117,7 @@ impl TenantDeletionService {
             allowed_ms: self.next_timestamp(tenant),
         };
         self.allow_here(tenant, command.allowed_ms).await?;
+        self.store_commands().await;
         let mut response = AllowResponse {
             tenant: tenant.to_string(),
             ..AllowResponse::default()

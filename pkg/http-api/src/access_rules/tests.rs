@@ -25,6 +25,8 @@ const ROUTES: &str = "
     Api              operator      operator      /status/overrides
     Api              operator      operator      /status/runtime_config
     Api              operator      operator      /api/v1/log-level
+    Api              operator      operator      /api/v1/backup
+    Api              operator      operator      /api/v1/backup/part
     Api              path-read     path-read     /status/overrides/{tenant}
     Api              staff         operator      /ring
     Api              staff         operator      /memberlist

@@ -286,7 +286,7 @@ fn rollback(
 
 /// Checks the new settings, and those that remain after each expiry. Returns the state right after the change.
 /// `unchanged` has the layer without the change.
-fn validate(
+pub(super) fn validate(
     overrides: &Overrides,
     tenant: &TenantId,
     mut entry: Entry,

@@ -21,7 +21,7 @@ use super::{CALL_TIMEOUT, DELETIONS, TenantCommand};
 use crate::service::{DeletionError, TenantDeletionService};
 
 /// Interval at which a node asks one of the others for missed commands.
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The retry intervals until most nodes have responded.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), POLL_INTERVAL);
@@ -96,9 +96,14 @@ impl TenantDeletionService {
         Ok(self.allow_here(&tenant, command.allowed_ms).await?)
     }
 
-    /// Asks other nodes for missed commands until shutdown. Does nothing without node
+    /// Asks the store for missed commands until shutdown, and other nodes if there is node
     /// authentication. Must be called after the data is restored.
     pub fn catch_up(&self) {
+        if self.0.dependencies.tombstones().is_some() {
+            self.0
+                .background
+                .spawn_until_shutdown("stored-deletions", self.clone().poll_store());
+        }
         let Some(cluster) = self.0.dependencies.authenticated_cluster().cloned() else {
             return;
         };
@@ -164,18 +169,22 @@ impl TenantDeletionService {
         let responses: Vec<Vec<_>> = results.filter_map(|other| other.response.ok()).collect();
         let have_most_answered = 2 * responses.len() > nodes.len();
         let commands = latest_commands(responses.into_iter().flatten());
-        let apply = |command| async move {
-            // If this fails, the next poll returns the same command again.
-            let _ = self.apply_command(&command).await;
-        };
-        let all = stream::iter(commands.clone());
-        all.for_each_concurrent(MAX_CONCURRENT, apply).await;
+        self.apply_commands(commands.clone()).await;
         let is_left = |command: &TenantCommand| {
             !self.is_in_future(command.at_ms)
                 && parse_tenant(&command.tenant)
                     .is_ok_and(|id| !self.is_applied(&id, command.at_ms))
         };
         have_most_answered && !commands.iter().any(is_left)
+    }
+
+    pub(super) async fn apply_commands(&self, commands: Vec<TenantCommand>) {
+        let apply = |command| async move {
+            // If this fails, the next poll returns the same command again.
+            let _ = self.apply_command(&command).await;
+        };
+        let all = stream::iter(commands);
+        all.for_each_concurrent(MAX_CONCURRENT, apply).await;
     }
 
     /// Applies a deletion that this node missed, if it has data from before it.

@@ -1,0 +1,150 @@
+//! `spanmillctl backup`: exports the store to a file, and imports it into any backend.
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use api::backup::{BackupIndex, BackupPart, ImportResponse};
+use lifecycle::durable_files::Replacement;
+use overrides::backup_file;
+use reqwest::Method;
+use serde::de::DeserializeOwned;
+
+use crate::api_client::{ApiClient, Request, for_each, path};
+use crate::text_table::{printable, progress};
+
+const PART: &str = "/api/v1/backup/part";
+
+/// Added to the usual timeout, because a listing or a deletion can take a minute.
+const EXTRA_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The number of parts between two lines of progress.
+const BATCH: usize = 100;
+
+/// Exports and imports accounts, hashes of tokens, settings, history, deletions and usage
+///
+/// Needs the admin listener, and the setting overrides.operator_api.enabled.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum Command {
+    /// Writes a backup of a running installation
+    Export {
+        /// The file. An existing one is replaced when the new backup is complete
+        file: PathBuf,
+    },
+    /// Merges a backup into a running installation, whose later changes stay. It can be repeated
+    Import {
+        /// A file from `export`
+        file: PathBuf,
+        /// Check the file and show what would change, but change nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// Confirm the import, which also deletes the tenants that the backup has as deleted
+        #[arg(long, required_unless_present = "dry_run")]
+        yes: bool,
+    },
+}
+
+/// Runs the command and returns the text to print.
+pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<String> {
+    match &args.command {
+        Command::Export { file } => export(file, client).await,
+        Command::Import { file, dry_run, yes } => import(file, *dry_run || !yes, client).await,
+    }
+}
+
+async fn export(file: &Path, client: &ApiClient) -> anyhow::Result<String> {
+    // The final rename would replace a device or a link such as /dev/stdout.
+    let is_other = file == Path::new("-") || file.symlink_metadata().is_ok_and(|it| !it.is_file());
+    ensure!(
+        !is_other,
+        "{} is not a regular file; name one, such as spanmill.backup",
+        file.display()
+    );
+    let request = Request::operator("/api/v1/backup").extra_timeout(EXTRA_TIMEOUT);
+    let names = client.send(&request).await?.parse::<BackupIndex>()?.parts;
+    let request = |name: &String| Ok(Request::operator(&path(PART, &[("name", name)])?));
+    let parts = send_all(client, "Exported", &names, String::as_str, request)
+        .await
+        .context("no backup is written")?;
+    Replacement::of(&std::path::absolute(file)?)
+        .private()
+        .write(backup_file::encode(parts).as_bytes())
+        .with_context(|| format!("cannot write {}", file.display()))?;
+    let tenants = names.iter().filter(|it| it.starts_with("tenant/")).count();
+    Ok(format!(
+        "{}: {tenants} tenants, and usage of {} days and months\n",
+        file.display(),
+        names.len() - tenants
+    ))
+}
+
+async fn import(file: &Path, is_dry_run: bool, client: &ApiClient) -> anyhow::Result<String> {
+    let parts = backup_file::decode(&settings::read_text(file)?)
+        .with_context(|| file.display().to_string())?;
+    let send = async |verb: &str, dry_run: bool| {
+        let request = |part: &BackupPart| {
+            Request::operator(&format!("{PART}?dry_run={dry_run}")).json(Method::POST, part)
+        };
+        send_all::<_, ImportResponse>(client, verb, &parts, |part| &part.name, request).await
+    };
+    let mut results = send("Checked", true).await.context("nothing is imported")?;
+    if !is_dry_run {
+        results = send("Imported", false)
+            .await
+            .context("the import is incomplete; run it again")?;
+    }
+    let mut text = String::new();
+    for (part, result) in parts.iter().zip(&results) {
+        if is_dry_run && result.is_changed {
+            let _ = writeln!(text, "{}: would change", part.name);
+        }
+        for warning in &result.warnings {
+            let _ = writeln!(text, "warning: {}: {}", part.name, printable(warning));
+        }
+    }
+    let changed = results.iter().filter(|it| it.is_changed).count();
+    let verb = if is_dry_run {
+        "Nothing is stored. An import would change"
+    } else {
+        "The import has changed"
+    };
+    Ok(format!(
+        "{text}{verb} {changed} of {} parts.\n",
+        parts.len()
+    ))
+}
+
+/// Sends a request for each part, and returns the responses in the same order.
+async fn send_all<P, T: DeserializeOwned>(
+    client: &ApiClient,
+    verb: &str,
+    parts: &[P],
+    name: fn(&P) -> &str,
+    request: impl Fn(&P) -> anyhow::Result<Request>,
+) -> anyhow::Result<Vec<T>> {
+    let mut responses = Vec::new();
+    for batch in parts.chunks(BATCH) {
+        let send = async |part: &&P| {
+            client
+                .send(&request(part)?.extra_timeout(EXTRA_TIMEOUT))
+                .await?
+                .parse::<T>()
+        };
+        for (part, result) in for_each(batch, send).await {
+            responses.push(result.with_context(|| name(part).to_owned())?);
+        }
+        progress(&format!(
+            "{verb} {} of {} parts",
+            responses.len(),
+            parts.len()
+        ));
+    }
+    Ok(responses)
+}

@@ -1,0 +1,231 @@
+//! `/api/v1/backup`: export and import of the store, one part in each request. Only on the admin listener, because
+//! an import can delete tenants.
+
+use api::backup::{BackupIndex, BackupPart, ImportResponse};
+use axum::extract::{DefaultBodyLimit, Query, State};
+use axum::http::StatusCode;
+use axum::{Json, Router};
+use deletion::TenantDeletionService;
+use model::TenantId;
+use overrides::{StoreError, UserOverridesError};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use server::Access;
+
+use crate::accounts::role_of;
+use crate::api_routes::ApiRoutes;
+use crate::openapi::errors::{API_OFF, NOT_JSON, STORE_FULL, TOO_LARGE};
+use crate::openapi::operation::Operation;
+use crate::operator_api::{CHANGE, OperatorApi, enabled};
+use crate::rejection::Rejection;
+use crate::request_origin::RequestOrigin;
+use crate::tenant_jobs::OPERATORS;
+
+/// Maximum length of a part in bytes. The usage of 100,000 tenants in a month has about 100 MB.
+const MAX_PART_BYTES: usize = 256 << 20;
+
+type Components = (Option<OperatorApi>, TenantDeletionService);
+
+/// The query of an export.
+#[derive(Debug, Deserialize, JsonSchema)]
+struct ExportQuery {
+    /// The name of the part in the index.
+    name: String,
+}
+
+/// The query of an import.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+struct ImportQuery {
+    /// Whether to only validate the part and compare it with the store.
+    dry_run: bool,
+}
+
+enum PartName {
+    Tenant(TenantId),
+    Usage(String),
+}
+
+impl PartName {
+    fn parse(name: &str) -> Result<Self, Rejection> {
+        match name.split_once('/') {
+            Some(("tenant", id)) => Ok(Self::Tenant(TenantId::parse(id)?)),
+            Some(("usage", date)) => Ok(Self::Usage(date.to_owned())),
+            _ => Err(Rejection::bad_request(
+                "name must be tenant/ID or usage/DATE",
+            )),
+        }
+    }
+}
+
+/// Returns the routes. Without `api`, they respond that the API is disabled.
+pub fn routes(api: Option<OperatorApi>, deletion: TenantDeletionService) -> Router {
+    api_routes()
+        .router
+        .layer(DefaultBodyLimit::max(MAX_PART_BYTES))
+        .with_state((api, deletion))
+}
+
+/// Declares the routes below `/api/v1`.
+pub(crate) fn api_routes() -> ApiRoutes<Components> {
+    ApiRoutes::new()
+        .route(
+            Operation::new::<BackupIndex>(
+                "listBackupParts",
+                "backup",
+                Access::Admin,
+                "The parts of a backup",
+            )
+            .errors(&[API_OFF])
+            .admin_only(),
+            index,
+        )
+        .route(
+            Operation::new::<BackupPart>(
+                "exportBackupPart",
+                "backup/part",
+                Access::Admin,
+                "Export a part of a backup",
+            )
+            .query::<ExportQuery>()
+            .errors(&[API_OFF])
+            .admin_only(),
+            export,
+        )
+        .route(
+            Operation::new::<ImportResponse>(
+                "importBackupPart",
+                "backup/part",
+                Access::Admin,
+                "Import a part of a backup",
+            )
+            .query::<ImportQuery>()
+            .body::<BackupPart>("POST")
+            .errors(&[
+                API_OFF,
+                (409, "The deletion in the part cannot be applied."),
+                TOO_LARGE,
+                NOT_JSON,
+                STORE_FULL,
+            ])
+            .admin_only(),
+            import,
+        )
+}
+
+async fn index(
+    State((api, deletion)): State<Components>,
+    origin: RequestOrigin,
+) -> Result<Json<BackupIndex>, Rejection> {
+    let api = enabled(api)?;
+    let mut tenants = api.layer.stored_tenants().await.map_err(unavailable)?;
+    let deleted = deletion.exchange_tombstones().await.map_err(unavailable)?;
+    let dates = api.usage.stored_dates().await.map_err(unavailable)?;
+    tenants.extend(deleted.keys().filter_map(|id| TenantId::parse(id).ok()));
+    let mut parts = Vec::from_iter(tenants.iter().map(|id| format!("tenant/{id}")));
+    parts.extend(dates.iter().map(|date| format!("usage/{date}")));
+    tracing::info!(
+        credential = origin.credential(),
+        peer = origin.peer(),
+        "an operator began to export a backup"
+    );
+    Ok(Json(BackupIndex { parts }))
+}
+
+async fn export(
+    State((api, deletion)): State<Components>,
+    Query(ExportQuery { name }): Query<ExportQuery>,
+) -> Result<Json<BackupPart>, Rejection> {
+    let api = enabled(api)?;
+    let (tombstone, content) = match PartName::parse(&name)? {
+        // The tombstone is read first, so that the record of a former customer never gets a later readmission.
+        PartName::Tenant(tenant) => (
+            deletion.tombstone(&tenant).await.map_err(unavailable)?,
+            api.layer.export(&tenant).await?,
+        ),
+        PartName::Usage(date) => (
+            Default::default(),
+            api.usage.export(&date).await.map_err(unavailable)?,
+        ),
+    };
+    Ok(Json(BackupPart {
+        name,
+        content,
+        deleted_ms: tombstone.deleted_ms,
+        allowed_ms: tombstone.allowed_ms,
+    }))
+}
+
+async fn import(
+    State((api, deletion)): State<Components>,
+    Query(ImportQuery { dry_run }): Query<ImportQuery>,
+    origin: RequestOrigin,
+    Json(part): Json<BackupPart>,
+) -> Result<Json<ImportResponse>, Rejection> {
+    let (api, name) = (enabled(api)?, part.name.clone());
+    let response = match PartName::parse(&name)? {
+        PartName::Tenant(tenant) => {
+            Box::pin(import_tenant(
+                &api, &deletion, &tenant, part, dry_run, &origin,
+            ))
+            .await?
+        }
+        PartName::Usage(date) => {
+            let usage = api.usage.clone();
+            let work = async move { usage.import(&date, &part.content, dry_run).await };
+            ImportResponse {
+                is_changed: api.scheduler.run(OPERATORS, CHANGE, work).await??,
+                warnings: Vec::new(),
+            }
+        }
+    };
+    if response.is_changed && !dry_run {
+        tracing::info!(
+            part = name,
+            credential = origin.credential(),
+            peer = origin.peer(),
+            "an operator imported a part of a backup"
+        );
+    }
+    Ok(Json(response))
+}
+
+async fn import_tenant(
+    api: &OperatorApi,
+    deletion: &TenantDeletionService,
+    tenant: &TenantId,
+    part: BackupPart,
+    is_dry_run: bool,
+    origin: &RequestOrigin,
+) -> Result<ImportResponse, Rejection> {
+    let known = deletion.tombstone(tenant).await.map_err(unavailable)?;
+    let (layer, id) = (api.layer.clone(), tenant.clone());
+    let work = Box::pin(async move { layer.plan_import(&id, &part, known).await });
+    let mut plan = api.scheduler.run(OPERATORS, CHANGE, work).await??;
+    // Anyone can write a part with the hash of a token of their choice.
+    if let Some(role) = plan.roles.iter().find(|role| !origin.has(role_of(**role))) {
+        let why = format!(
+            "only a credential with the role {} can import a token with that role",
+            role.name()
+        );
+        return Err(Rejection::new(StatusCode::FORBIDDEN, why));
+    }
+    if !deletion.accepts(plan.tombstone) {
+        let why = "cannot apply the deletion of this tenant; set multitenancy_enabled, and check the clock of this node";
+        return Err(Rejection::new(StatusCode::CONFLICT, why));
+    }
+    if !is_dry_run {
+        for left in deletion.import(tenant, plan.tombstone).await? {
+            plan.response
+                .warnings
+                .push(format!("The deletion has left {}: {}", left.what, left.why));
+        }
+        let author = origin.attribution("Merged with a backup.")?;
+        api.layer.import(tenant, &plan, &author).await?;
+    }
+    Ok(plan.response)
+}
+
+fn unavailable(error: StoreError) -> Rejection {
+    UserOverridesError::Unavailable(error).into()
+}

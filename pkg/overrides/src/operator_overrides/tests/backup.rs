@@ -1,0 +1,305 @@
+//! Export and import.
+
+use std::collections::BTreeSet;
+
+use api::accounts::TenantState;
+use api::backup::BackupPart;
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::*;
+use crate::{Tombstone, Tombstones};
+
+/// All that an installation has learned about an account.
+#[derive(Clone, Default)]
+struct Model {
+    issued: BTreeSet<String>,
+    revoked: BTreeSet<String>,
+    /// The time of the last change of the state, and whether it was a suspension.
+    state: (u64, bool),
+}
+
+impl Process {
+    async fn export(&self) -> BackupPart {
+        BackupPart {
+            content: self.api.export(&acme()).await.unwrap(),
+            ..BackupPart::default()
+        }
+    }
+
+    async fn import(&self, part: &BackupPart) -> bool {
+        let plan = self
+            .api
+            .plan_import(&acme(), part, Tombstone::default())
+            .await
+            .unwrap();
+        self.api
+            .import(&acme(), &plan, &Attribution::default())
+            .await
+            .unwrap();
+        plan.response.is_changed
+    }
+
+    /// Changes the account, and returns the id of a new token.
+    async fn step(&self, change: AccountChange) -> Option<String> {
+        let changed = Box::pin(self.api.change_account(
+            &acme(),
+            &change,
+            None,
+            "",
+            "",
+            Attribution::default(),
+        ))
+        .await;
+        changed.unwrap().issued.map(|token| token.id)
+    }
+}
+
+fn issue() -> AccountChange {
+    AccountChange::Issue(from_value(json!({"roles": ["write"]})).unwrap())
+}
+
+fn revoke(id: &str) -> AccountChange {
+    AccountChange::Revoke(from_value(json!({"id": id})).unwrap())
+}
+
+async fn two_installations() -> (tempfile::TempDir, Vec<Process>) {
+    let (root, mut processes) = (tempfile::tempdir().unwrap(), Vec::new());
+    for name in ["a", "b"] {
+        fs::create_dir(root.path().join(name)).unwrap();
+        processes.push(Process::start(&root.path().join(name), 1).await.unwrap());
+    }
+    (root, processes)
+}
+
+#[tokio::test]
+async fn forall_imports_known_revocations_and_the_latest_state_hold() {
+    for seed in 0..20 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let (_root, processes) = two_installations().await;
+        let mut models = [Model::default(), Model::default()];
+        let mut backups = vec![(processes[0].export().await, Model::default())];
+        for hour in 2..30 {
+            let side = random.random_range(0..2);
+            let (process, model) = (&processes[side], &mut models[side]);
+            process.limits_at(hour);
+            let valid = (&model.issued - &model.revoked)
+                .into_iter()
+                .choose(&mut random);
+            match (random.random_range(0..5), valid) {
+                (0, Some(id)) => {
+                    process.step(revoke(&id)).await;
+                    model.revoked.insert(id);
+                }
+                (0 | 1, _) => model.issued.extend(process.step(issue()).await),
+                (2, _) => {
+                    model.state = (hour, !model.state.1);
+                    let change = if model.state.1 {
+                        AccountChange::Suspend
+                    } else {
+                        AccountChange::Resume
+                    };
+                    process.step(change(Default::default())).await;
+                }
+                _ => {
+                    let (part, saved) = backups.iter().choose(&mut random).unwrap();
+                    process.import(part).await;
+                    assert!(!process.import(part).await, "seed {seed}");
+                    model.issued.extend(saved.issued.clone());
+                    model.revoked.extend(saved.revoked.clone());
+                    model.state = model.state.max(saved.state);
+                }
+            }
+            let account = process.api.account(&acme()).await.unwrap();
+            let tokens = BTreeSet::from_iter(account.tokens.into_iter().map(|it| it.id));
+            assert_eq!(
+                (tokens, account.state == TenantState::Suspended),
+                (&model.issued - &model.revoked, model.state.1),
+                "seed {seed}, hour {hour}"
+            );
+            backups.push((process.export().await, model.clone()));
+        }
+    }
+}
+
+#[tokio::test]
+async fn settings_and_history_move_and_an_older_backup_changes_nothing() {
+    let (_root, processes) = two_installations().await;
+    let (source, target) = (&processes[0], &processes[1]);
+    let empty = source.export().await;
+    let mut parts = vec![empty];
+    for hour in [20, 30] {
+        source.limits_at(hour);
+        source.set(series(hour), None).await;
+        source.set_own(hour, Some(Attribution::default())).await;
+        let part = source.export().await;
+        assert!(target.import(&part).await);
+        parts.push(part);
+        for part in &parts {
+            assert!(!target.import(part).await);
+        }
+        assert_eq!(target.history().await, source.history().await);
+        assert_eq!(
+            target.overrides.for_tenant(&acme()),
+            source.overrides.for_tenant(&acme())
+        );
+    }
+}
+
+#[tokio::test]
+async fn change_before_the_restore_stays_on_top_of_the_backup() {
+    let (_root, processes) = two_installations().await;
+    processes[0]
+        .set(
+            json!({"max_active_series": 100, "max_active_entities": 20}),
+            None,
+        )
+        .await;
+    processes[1].limits_at(2);
+    processes[1].set(series(200), None).await;
+    processes[1].import(&processes[0].export().await).await;
+    assert_eq!(processes[1].limits_at(2), (200, 20));
+}
+
+#[tokio::test]
+async fn revocation_holds_after_it_has_left_the_history() {
+    for is_damaged in [false, true] {
+        let storage = tempfile::tempdir().unwrap();
+        let process = Process::start(storage.path(), 1).await.unwrap();
+        let id = process.step(issue()).await.unwrap();
+        let part = process.export().await;
+        process.step(revoke(&id)).await;
+        if is_damaged {
+            fs::write(record_file(storage.path()), "{").unwrap();
+        }
+        let replace = OperatorChange::Replace(ChangeRequest::default());
+        for _ in 0..if is_damaged { 1 } else { 102 } {
+            process
+                .api
+                .change(
+                    &acme(),
+                    &replace,
+                    Some(&IfMatch::Any),
+                    Attribution::default(),
+                )
+                .await
+                .unwrap();
+        }
+        assert!(!process.import(&part).await);
+    }
+}
+
+#[tokio::test]
+async fn later_deletion_or_readmission_wins() {
+    let (_root, processes) = two_installations().await;
+    processes[0].suspend().await;
+    let (with_record, empty) = (&processes[0], &processes[1]);
+    let part = with_record.export().await;
+    let tombstone = |[deleted_ms, allowed_ms]: [u64; 2]| Tombstone {
+        deleted_ms,
+        allowed_ms,
+    };
+    for (name, target, known, [deleted_ms, allowed_ms], want) in [
+        ("deleted since", empty, [5, 0], [0, 0], None),
+        ("another customer since", empty, [5, 6], [0, 0], None),
+        ("allowed since", empty, [5, 6], [5, 0], None),
+        ("repeated", empty, [5, 0], [5, 0], None),
+        ("created since", with_record, [0, 0], [5, 0], None),
+        ("deleted in the backup", empty, [0, 0], [5, 0], Some([5, 0])),
+        (
+            "record from before",
+            with_record,
+            [0, 0],
+            [9_000_000, 0],
+            Some([9_000_000, 0]),
+        ),
+        ("allowed in the backup", empty, [0, 0], [5, 6], Some([0, 6])),
+    ] {
+        let part = BackupPart {
+            deleted_ms,
+            allowed_ms,
+            ..part.clone()
+        };
+        let plan = target
+            .api
+            .plan_import(&acme(), &part, tombstone(known))
+            .await
+            .unwrap();
+        assert_eq!(
+            plan.response.is_changed.then_some(plan.tombstone),
+            want.map(tombstone),
+            "{name}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn store_keeps_the_latest_times_of_a_tombstone() {
+    let storage = tempfile::tempdir().unwrap();
+    let open = async || {
+        Process::start(storage.path(), 0)
+            .await
+            .unwrap()
+            .layers
+            .tombstones
+            .unwrap()
+    };
+    let of_acme = |deleted_ms, allowed_ms| {
+        Tombstones::from([(
+            "acme".to_owned(),
+            Tombstone {
+                deleted_ms,
+                allowed_ms,
+            },
+        )])
+    };
+    for known in [of_acme(7, 0), of_acme(3, 9), of_acme(3, 4)] {
+        open().await.merge(&known).await.unwrap();
+    }
+    assert_eq!(*open().await.at_start, of_acme(7, 9));
+    let key = TenantId::parse("tenants").unwrap().directory();
+    let file = storage
+        .path()
+        .join(format!("overrides/@deletions/{key}/deletions.json"));
+    let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "deletions.json");
+    format.check(1, &fs::read(file).unwrap()).unwrap();
+}
+
+#[tokio::test]
+async fn forall_imports_each_tally_counts_once_with_its_highest_value() {
+    let mut random = StdRng::seed_from_u64(1);
+    let (_root, processes) = two_installations().await;
+    let [source, target] = [0, 1].map(|side| processes[side].layers.usage.as_ref().unwrap());
+    let mut model = BTreeMap::<_, u64>::new();
+    for round in 1..20 {
+        for store in [source, target] {
+            let (day, id, spans) = (
+                random.random_range(0..2),
+                random.random_range(0..3),
+                random.random_range(0..10 * round),
+            );
+            store.offer(
+                &acme(),
+                day,
+                id,
+                api::usage::Usage {
+                    spans,
+                    ..Default::default()
+                },
+            );
+            let highest = model.entry((day, id)).or_default();
+            *highest = spans.max(*highest);
+        }
+        target.write().await.unwrap();
+        for date in source.stored_dates().await.unwrap() {
+            let content = source.export(&date).await.unwrap();
+            let would_change = target.import(&date, &content, true).await.unwrap();
+            for want in [would_change, false] {
+                assert_eq!(target.import(&date, &content, false).await.unwrap(), want);
+            }
+        }
+        let report = target.of_month(target.this_month()).await.unwrap();
+        assert_eq!(report.tenants[0].usage.spans, model.values().sum::<u64>());
+    }
+}

@@ -1,0 +1,132 @@
+//! Tombstones of deleted tenants in the store, so that a deletion outlasts the disks of all nodes.
+//!
+//! A write keeps the later of two times, so it can be repeated and reordered. The tombstones are not in the records of
+//! tenants, because version 0.2.0 would drop them there.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use document_store::{PATCH_ATTEMPTS, PutError, Store, StoreError, back_off};
+use model::TenantId;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+const FORMAT: u64 = 1;
+
+/// Timeout for a merge with all its attempts.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The last deletion and readmission of a tenant, in milliseconds since the Unix epoch; 0 for never.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tombstone {
+    /// The time of the deletion.
+    pub deleted_ms: u64,
+    /// The time at which the tenant was allowed again.
+    pub allowed_ms: u64,
+}
+
+/// Tombstones by the id of their tenant.
+pub type Tombstones = BTreeMap<String, Tombstone>;
+
+/// The object in the store. Clones share it and are cheap.
+#[derive(Clone, Debug)]
+pub struct TombstoneStore {
+    store: Arc<Store>,
+    /// The tombstones at the start of the process; empty if the store did not respond.
+    pub at_start: Arc<Tombstones>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Versioned {
+    format: u64,
+    tenants: Tombstones,
+}
+
+impl Tombstone {
+    /// Returns the later of both times.
+    pub fn last_ms(self) -> u64 {
+        self.deleted_ms.max(self.allowed_ms)
+    }
+
+    /// Returns whether the tenant was not allowed again after its deletion.
+    pub fn is_deleted(self) -> bool {
+        self.deleted_ms > self.allowed_ms
+    }
+}
+
+impl TombstoneStore {
+    pub(crate) async fn open(store: &Store) -> Self {
+        let mut opened = Self {
+            store: Arc::new(store.clone().of_tombstones()),
+            at_start: Arc::default(),
+        };
+        // The periodic merge reports a failure.
+        opened.at_start = Arc::new(opened.merge(&Tombstones::new()).await.unwrap_or_default());
+        opened
+    }
+
+    /// Stores the times that are later than the stored ones, and returns all tombstones. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// If the store fails, or the object is invalid.
+    pub async fn merge(&self, known: &Tombstones) -> Result<Tombstones, StoreError> {
+        timeout(TIMEOUT, Box::pin(self.write(known)))
+            .await
+            .unwrap_or(Err(StoreError::TimedOut))
+    }
+
+    async fn write(&self, known: &Tombstones) -> Result<Tombstones, StoreError> {
+        // The deletions in the store of another installation must not apply here.
+        self.store.check_shared()?;
+        let key = TenantId::parse("tenants").map_err(invalid)?;
+        for attempt in 0..PATCH_ATTEMPTS {
+            back_off(attempt).await;
+            let stored = self.store.get(&key).await?;
+            let before = stored
+                .as_ref()
+                .map(|it| decode(&it.bytes))
+                .transpose()?
+                .unwrap_or_default();
+            let mut tenants = before.clone();
+            for (tenant, known) in known {
+                let merged = tenants.entry(tenant.clone()).or_default();
+                merged.deleted_ms = merged.deleted_ms.max(known.deleted_ms);
+                merged.allowed_ms = merged.allowed_ms.max(known.allowed_ms);
+            }
+            if tenants == before {
+                return Ok(tenants);
+            }
+            let object = Versioned {
+                format: FORMAT,
+                tenants,
+            };
+            let bytes = serde_json::to_vec(&object).map_err(invalid)?;
+            match self.store.put(&key, stored.as_ref(), bytes.into()).await {
+                Ok(()) => return Ok(object.tenants),
+                Err(PutError::Changed) => {}
+                Err(PutError::Store(error)) => return Err(error),
+            }
+        }
+        Err(StoreError::Contended)
+    }
+}
+
+fn decode(bytes: &[u8]) -> Result<Tombstones, StoreError> {
+    match serde_json::from_slice(bytes).map_err(invalid)? {
+        Versioned {
+            format: FORMAT,
+            tenants,
+        } => Ok(tenants),
+        Versioned { format, .. } => Err(StoreError::Record(format!(
+            "of deletions has format {format}; upgrade this node"
+        ))),
+    }
+}
+
+fn invalid(why: impl std::fmt::Display) -> StoreError {
+    StoreError::Record(format!(
+        "of deletions is invalid: {why}; remove @deletions from the store, and the nodes write it again"
+    ))
+}
