@@ -47,6 +47,12 @@ pub enum StoreError {
          them, stop the node and delete operator-overrides.json in storage.path"
     )]
     Empty,
+    /// The store has a file that only the other kind of backend writes.
+    #[error(
+        "the store has {0}, so it was copied between a directory and a bucket, which name tenants differently; start \
+         with the original store, run \"spanmillctl backup export\", and import that file into an empty store"
+    )]
+    OtherLayout(String),
     /// These live nodes have another store than this one.
     #[error(
         "the store of {0} is not that of this node; give all nodes the same bucket or mount, or stop those with the \

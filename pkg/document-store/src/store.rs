@@ -57,6 +57,13 @@ const NOTICE: ObjectKind = ObjectKind {
     max_bytes: MAX_DOCUMENT_BYTES,
 };
 
+/// The lock file in each directory of a local store. It is never removed: a lock on a removed file does not exclude a
+/// process that creates a new one.
+const LOCK: &str = "lock";
+
+/// Name of the object for the check of conditional writes. The objects of tenants are one level deeper.
+const PROBE: &str = "conditional-writes";
+
 /// The times at which tenants were deleted and allowed again.
 const TOMBSTONES: ObjectKind = ObjectKind {
     name: "deletions.json",

@@ -135,6 +135,7 @@ impl Tenants {
             let kind = AttentionKind::SettingWarning;
             of_setting(kind, warning.tenant.as_ref(), warning.to_string())
         }));
+        summary.extend(node_rules::reverted_store(&self.reverted()));
         summary.extend(self.process.iter().flat_map(|process| process.items(node)));
         summary.select(query.kind, query.limit());
         summary

@@ -2,6 +2,7 @@
 //! tokens it has.
 
 pub(crate) mod applied_accounts;
+pub(crate) mod watermarks;
 
 use api::accounts::{
     CreateRequest, IssueRequest, RevokeRequest, RotateRequest, StateRequest, TokenRole,

@@ -66,6 +66,9 @@ pub(crate) trait StoredLayer: Send + Sync + 'static {
     /// Reports that a tenant's stored bytes are invalid.
     fn reject(&self, tenant: &TenantId, problems: &Problems);
 
+    /// Reports that a tenant's object has disappeared, right before its settings are removed.
+    fn disappear(&self, _tenant: &TenantId) {}
+
     /// Returns whether a tenant's document stays in force if the store is suddenly empty.
     fn outlasts_empty_store(&self, _tenant: &TenantId) -> bool {
         false
@@ -381,6 +384,7 @@ impl<L: StoredLayer> Follower<L> {
             if !stays {
                 // Settings from the local copy have no version, and the sequence number 0.
                 count += usize::from(seen.version.is_some() || seen.sequence == 0);
+                self.layer.disappear(tenant);
                 gone.push((tenant.clone(), None));
             }
             stays

@@ -75,6 +75,8 @@ impl RecordStore {
         let seen = Box::pin(notice.current()).await;
         match follower.poll_at_start().await {
             Ok(()) => {}
+            // Unlike an outage, this does not end, and changes would create records beside the copied ones.
+            Err(error @ StoreError::OtherLayout(_)) => return Err(error),
             Err(error) if has_copy => tracing::warn!(
                 target: LOG_TARGET,
                 error = &error as &dyn Error,
@@ -117,6 +119,7 @@ impl RecordStore {
         let _ = spawn_blocking(move || {
             follower.layer.expire();
             follower.layer.save();
+            follower.layer.accounts.watermarks.lock().log_new();
         })
         .await;
     }

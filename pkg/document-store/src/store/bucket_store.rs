@@ -13,13 +13,13 @@ use object_store::{
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::StoreError;
-use crate::store::{OWN_SETTINGS, ObjectKind, PutError, Stored, check_length};
+use crate::store::{LOCK, OWN_SETTINGS, ObjectKind, PROBE, PutError, Stored, check_length};
 
 /// The part of an object's name before the tenant, as in Tempo.
 const BLOCK: &str = "overrides";
 
-/// Name of the object for the check of conditional writes. The objects of tenants are one level deeper.
-const PROBE: &str = "conditional-writes";
+/// The notice about accounts in a directory. It reveals a copy that has left out the empty lock files.
+const NOTICE_OF_DIRECTORY: &str = "/@notice/mfrwg33vnz2hg/notice.json";
 
 /// Timeout of that check. If the store does not respond, the first read reports it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,6 +100,11 @@ impl BucketStore {
             let mut objects = self.store.list(Some(&self.root));
             let mut found = Vec::new();
             while let Some(object) = objects.try_next().await.map_err(StoreError::Object)? {
+                if object.location.filename() == Some(LOCK)
+                    || object.location.as_ref().ends_with(NOTICE_OF_DIRECTORY)
+                {
+                    return Err(StoreError::OtherLayout(object.location.to_string()));
+                }
                 if let Some(tenant) = self.tenant_of(&object.location) {
                     let tag = object.e_tag.unwrap_or_default();
                     let version = object.version.unwrap_or_default();

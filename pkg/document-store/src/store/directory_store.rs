@@ -13,15 +13,14 @@ use lifecycle::durable_files::{Replacement, if_found, sync_directory};
 use model::TenantId;
 
 use crate::error::StoreError;
-use crate::store::{OWN_SETTINGS, ObjectKind, PutError, Stored, check_length};
+use crate::store::{LOCK, OWN_SETTINGS, ObjectKind, PROBE, PutError, Stored, check_length};
 use crate::version::Version;
 
 /// Temporary file that replaces any file of the tenant by renaming. The lock protects it.
 const NEXT: &str = "overrides.json.next";
 
-/// The lock file. It is never removed: a lock on a removed file does not exclude a process that
-/// creates a new one.
-const LOCK: &str = "lock";
+/// Paths that only a copy of a bucket has.
+const OF_BUCKETS: [&str; 2] = [PROBE, "@notice/accounts"];
 
 /// How long a writer waits for the lock, and the interval between attempts.
 const LOCK_WAIT: Duration = Duration::from_secs(10);
@@ -45,6 +44,9 @@ impl DirectoryStore {
 
     /// Implements [`super::Store::list`].
     pub(crate) fn list(&self) -> Result<Vec<(TenantId, String)>, StoreError> {
+        if let Some(path) = OF_BUCKETS.iter().find(|it| self.root.join(it).exists()) {
+            return Err(StoreError::OtherLayout((*path).to_owned()));
+        }
         let entries = if_found(fs::read_dir(&self.root)).map_err(failed(&self.root))?;
         let mut found = Vec::new();
         for entry in entries.into_iter().flatten() {

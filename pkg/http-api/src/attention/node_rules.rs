@@ -2,9 +2,13 @@
 
 use api::attention::{AttentionItem, AttentionKind};
 use api::ring::RingResponse;
+use model::TenantId;
 
 /// The load from which a node is listed. At 1 it rejects spans.
 const HIGH_LOAD: f64 = 0.9;
+
+/// The number of tenants that an item names.
+const NAMED_TENANTS: usize = 10;
 
 /// Returns the problems that gossip shows.
 pub(super) fn items(ring: &RingResponse) -> Vec<AttentionItem> {
@@ -40,6 +44,18 @@ pub(super) fn disk(node: &str, unwritten_samples: u64) -> Option<AttentionItem> 
     let node = if node.is_empty() { "this node" } else { node };
     let text = format!("{node} cannot write samples to its disk; free space below storage.path");
     (unwritten_samples > 0).then(|| item(text, 1.0))
+}
+
+/// Returns an item if the store lacks changes of these tenants.
+pub(super) fn reverted_store(tenants: &[TenantId]) -> Option<AttentionItem> {
+    let names = Vec::from_iter(tenants.iter().take(NAMED_TENANTS).map(TenantId::as_str));
+    let text = format!(
+        "The store for overrides went back, so revoked tokens may be valid again. Import a newer backup, or repeat \
+         the last changes of these tenants ({} in all): {}",
+        tenants.len(),
+        names.join(", ")
+    );
+    (!tenants.is_empty()).then(|| item(text, 2.0))
 }
 
 fn item(text: String, weight: f64) -> AttentionItem {

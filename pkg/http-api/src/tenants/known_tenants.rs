@@ -33,6 +33,13 @@ impl Tenants {
         self.guard.as_ref().map_or(0, |it| it.allowed_ms(tenant))
     }
 
+    /// Returns the tenants for which the store went back, except deleted ones.
+    pub(crate) fn reverted(&self) -> Vec<TenantId> {
+        let all = self.guard.iter().flat_map(|it| it.accounts().reverted());
+        all.filter(|it| self.state(it) != TenantState::Deleted)
+            .collect()
+    }
+
     fn has_account(&self, tenant: &TenantId) -> bool {
         self.guard
             .as_ref()

@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use model::TenantId;
 use parking_lot::{Mutex, RwLock};
 
+use crate::accounts::watermarks::Watermarks;
 use crate::accounts::{Account, StoredToken};
 
 type Observer = Box<dyn Fn(&TenantId, &[StoredToken]) + Send + Sync>;
@@ -19,12 +20,18 @@ pub struct Accounts {
     /// Has a lock of its own, so that pushes do not wait for a list of all tenants.
     suspended: RwLock<HashSet<TenantId>>,
     observer: OnceLock<Observer>,
+    pub(crate) watermarks: Mutex<Watermarks>,
 }
 
 impl Accounts {
     /// Returns the tenants that have an account, sorted.
     pub fn tenants(&self) -> Vec<TenantId> {
         self.by_tenant.lock().keys().cloned().collect()
+    }
+
+    /// Returns the tenants for which the store lacks a change that this node has seen.
+    pub fn reverted(&self) -> Vec<TenantId> {
+        self.watermarks.lock().behind()
     }
 
     /// Returns whether a tenant has an account.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use api::overrides::ChangedLayer;
 use lifecycle::durable_files;
 use model::{Clock, TenantId};
 use parking_lot::Mutex;
@@ -19,6 +20,7 @@ use telemetry::LogThrottle;
 
 use crate::accounts::Account;
 use crate::accounts::applied_accounts::Accounts;
+use crate::accounts::watermarks::Watermark;
 use crate::current_overrides::Overrides;
 use crate::dependencies::StoredLayersDependencies;
 use crate::follower::StoredLayer;
@@ -47,14 +49,33 @@ pub(crate) struct AppliedLayer {
     save_failures: LogThrottle,
 }
 
-/// A record without its history.
+/// A record with only the times of its history.
 #[derive(Debug, Default, PartialEq, Deserialize)]
 pub(crate) struct AppliedRecord {
     settings: TimedSettings,
     account: Option<Account>,
+    #[serde(default)]
+    history: Vec<EntryTime>,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+struct EntryTime {
+    id: String,
+    time_ms: i64,
+    layer: ChangedLayer,
 }
 
 impl AppliedRecord {
+    /// Returns the time of the last change by an operator, or 0. Expiries have no id, and need not be stored.
+    fn changed_ms(&self) -> i64 {
+        let changes = self
+            .history
+            .iter()
+            .filter(|it| it.layer == ChangedLayer::Operator && !it.id.is_empty());
+        changes.map(|it| it.time_ms).max().unwrap_or(0)
+    }
+
     /// Returns `None` for the record that a deletion leaves.
     fn unless_empty(self) -> Option<Self> {
         (self != Self::default()).then_some(self)
@@ -81,6 +102,8 @@ impl AppliedLayer {
             tenants: BTreeMap<String, TimedSettings>,
             #[serde(default)]
             accounts: BTreeMap<String, Account>,
+            #[serde(default)]
+            watermarks: BTreeMap<String, Watermark>,
         }
         let copy = parse::<LocalCopy>(&fs::read(self.storage.join(COPY_FILE)).ok()?);
         let copy = copy.inspect_err(|problems| {
@@ -112,6 +135,7 @@ impl AppliedLayer {
                 .map(|(tenant, record)| (tenant, Some(record)))
                 .collect(),
         );
+        self.accounts.watermarks.lock().by_id = copy.watermarks;
         Some(restored)
     }
 
@@ -150,6 +174,12 @@ impl AppliedLayer {
         {
             fields.insert("accounts".to_owned(), json!(accounts));
         }
+        let watermarks = self.accounts.watermarks.lock().by_id.clone();
+        if !watermarks.is_empty()
+            && let Some(fields) = copy.as_object_mut()
+        {
+            fields.insert("watermarks".to_owned(), json!(watermarks));
+        }
         if let Err(error) =
             durable_files::replace(&self.storage, COPY_FILE, copy.to_string().as_bytes())
         {
@@ -181,10 +211,17 @@ impl StoredLayer for AppliedLayer {
         let mut tenants = self.tenants.lock();
         let mut merged = Vec::new();
         for (tenant, record) in documents {
+            let changed_ms = record.as_ref().map(AppliedRecord::changed_ms);
             let AppliedRecord {
                 mut settings,
                 account,
+                ..
             } = record.unwrap_or_default();
+            let has_new_mark =
+                self.accounts
+                    .watermarks
+                    .lock()
+                    .observe(&tenant, changed_ms, account.is_some());
             let has_new_account = self.accounts.set(&tenant, account);
             let before = tenants.remove(&tenant);
             if settings != TimedSettings::default() {
@@ -192,7 +229,7 @@ impl StoredLayer for AppliedLayer {
                 tenants.insert(tenant.clone(), settings);
             }
             let now = tenants.get(&tenant);
-            if has_new_account || before.as_ref() != now {
+            if has_new_mark || has_new_account || before.as_ref() != now {
                 self.is_saved.store(false, Ordering::SeqCst);
             }
             merged.push((tenant, now.map(|settings| settings.merged().into())));
@@ -203,6 +240,10 @@ impl StoredLayer for AppliedLayer {
     fn reject(&self, tenant: &TenantId, problems: &Problems) {
         let reason = format!("the stored record {}", problems.summary());
         self.overrides.reject_operator_document(tenant, reason);
+    }
+
+    fn disappear(&self, tenant: &TenantId) {
+        self.accounts.watermarks.lock().disappear(tenant);
     }
 
     /// A deletion ends an account by an empty record. So a store without any record is not mounted, or was moved.

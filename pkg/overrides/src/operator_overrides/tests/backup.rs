@@ -303,3 +303,82 @@ async fn forall_imports_each_tally_counts_once_with_its_highest_value() {
         assert_eq!(report.tenants[0].usage.spans, model.values().sum::<u64>());
     }
 }
+
+#[tokio::test]
+async fn forall_restores_a_tenant_is_reported_while_its_record_is_older() {
+    let mut random = StdRng::seed_from_u64(1);
+    let storage = tempfile::tempdir().unwrap();
+    let mut process = Process::start(storage.path(), 0).await.unwrap();
+    // With a second record, the store never counts as empty.
+    Box::pin(process.api.change_account(
+        &TenantId::single(),
+        &issue(),
+        None,
+        "",
+        "",
+        Attribution::default(),
+    ))
+    .await
+    .unwrap();
+    let file = record_file(storage.path());
+    let (mut copies, mut stored) = (vec![None], 0);
+    for hour in 1..100 {
+        process.limits_at(hour);
+        if random.random_bool(0.3) {
+            process.step(issue()).await;
+            stored = copies.len();
+            copies.push(fs::read(&file).ok());
+        } else if random.random() {
+            stored = random.random_range(0..copies.len());
+            match &copies[stored] {
+                Some(bytes) => fs::write(&file, bytes).unwrap(),
+                None => _ = fs::remove_file(&file),
+            }
+        }
+        if random.random() {
+            process.api.follower().layer.save();
+            process = Process::start(storage.path(), hour).await.unwrap();
+        }
+        process.api.records.follower.poll().await.unwrap();
+        let want = Vec::from_iter((stored + 1 < copies.len()).then(acme));
+        assert_eq!(process.layers.accounts().reverted(), want, "hour {hour}");
+    }
+    process.step(issue()).await;
+    process.api.delete_tenant(&acme()).await.unwrap();
+    assert_eq!(process.layers.accounts().reverted(), []);
+}
+
+#[tokio::test]
+async fn store_with_the_layout_of_another_backend_is_rejected() {
+    use object_store::ObjectStoreExt as _;
+
+    let notice = TenantId::parse("accounts").unwrap().directory();
+    for (name, is_copy) in [
+        ("mfrw2zi/lock", true),
+        (&format!("@notice/{notice}/notice.json"), true),
+        ("lock/operator.json", false),
+    ] {
+        let bucket = Arc::new(object_store::memory::InMemory::new());
+        bucket
+            .put(&format!("overrides/{name}").into(), "".into())
+            .await
+            .unwrap();
+        let listed = document_store::Store::in_bucket(bucket, "")
+            .unwrap()
+            .list()
+            .await;
+        assert_eq!(listed.is_err(), is_copy, "{name}");
+    }
+    let storage = tempfile::tempdir().unwrap();
+    Process::start(storage.path(), 0)
+        .await
+        .unwrap()
+        .suspend()
+        .await;
+    let notices = storage.path().join("overrides/@notice");
+    fs::rename(notices.join(notice), notices.join("accounts")).unwrap();
+    assert!(matches!(
+        Process::start(storage.path(), 0).await,
+        Err(StoreError::OtherLayout(_))
+    ));
+}
