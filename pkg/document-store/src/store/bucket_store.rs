@@ -100,7 +100,7 @@ impl BucketStore {
             let mut objects = self.store.list(Some(&self.root));
             let mut found = Vec::new();
             while let Some(object) = objects.try_next().await.map_err(StoreError::Object)? {
-                if object.location.filename() == Some(LOCK)
+                if is_lock_file(&object.location)
                     || object.location.as_ref().ends_with(NOTICE_OF_DIRECTORY)
                 {
                     return Err(StoreError::OtherLayout(object.location.to_string()));
@@ -212,6 +212,12 @@ impl BucketStore {
         let (tenant, file) = rest.strip_prefix('/')?.split_once('/')?;
         (file == self.kind.name).then(|| TenantId::parse(tenant).ok())?
     }
+}
+
+/// Returns whether an object is a copied lock file. The folder marker of a tenant with the id `lock` is none.
+fn is_lock_file(path: &Path) -> bool {
+    let mut names = path.as_ref().rsplit('/');
+    names.next() == Some(LOCK) && names.next().and_then(TenantId::from_directory).is_some()
 }
 
 async fn with_timeout<T>(
