@@ -148,7 +148,6 @@ impl TenantDeletionService {
         };
         let records_in = |name| TenantTimestamps::open(has_disk.then(|| places.storage.join(name)));
         let (deleted, allowed) = (records_in(DELETED_DIR), records_in(ALLOWED_DIR));
-        dependencies.adopt_tombstones(&places, &deleted, &allowed, now_ms(&clock));
         let generator = dependencies
             .local_generator
             .as_ref()
@@ -167,6 +166,7 @@ impl TenantDeletionService {
             generator.cloned(),
             metrics,
         );
+        dependencies.reject_stored_deletions(&guard, now_ms(&clock));
         for (tenant, at_ms) in deleted.all() {
             let generator_deletion = guard.block_generator(&tenant);
             guard.reject_requests(&tenant, at_ms, generator_deletion.ok().flatten());

@@ -62,7 +62,7 @@ pub use layer_stack::LayerName;
 pub use metrics::OverridesMetrics;
 pub use named_secrets::NamedSecret;
 pub use operator_overrides::{
-    DryRun, OperatorChange, OperatorOverrides, ProposedLayer, Reconciliation,
+    DryRun, ImportPlan, OperatorChange, OperatorOverrides, ProposedLayer, Reconciliation,
 };
 pub use reload_status::{RejectedSetting, Reload, ReloadResult};
 pub use runtime_file::RuntimeFileDocument;

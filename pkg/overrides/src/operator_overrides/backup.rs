@@ -118,6 +118,10 @@ impl OperatorOverrides {
                 );
             }
             backup.remove_own_settings();
+        } else if backup.has_undated_own_settings() && loaded.record.version(ChangedLayer::Api) > 0
+        {
+            // They have the time of the export, and would replace settings that are newer.
+            backup.remove_own_settings();
         }
         backup.expire(self.records.now_ms());
         let merged = loaded.record.merged_with(&backup, &Attribution::default());

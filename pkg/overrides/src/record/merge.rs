@@ -29,6 +29,13 @@ impl Record {
         });
     }
 
+    /// Returns whether the tenant's own settings were stored without an entry, so that their age is unknown.
+    pub(crate) fn has_undated_own_settings(&self) -> bool {
+        self.entries(Api)
+            .next_back()
+            .is_some_and(|it| it.action == Action::Found)
+    }
+
     /// Removes the tenant's own settings and their history.
     pub(crate) fn remove_own_settings(&mut self) {
         self.history.retain(|entry| entry.layer != Api);

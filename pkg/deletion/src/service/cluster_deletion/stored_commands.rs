@@ -11,8 +11,7 @@ use tokio::time::sleep;
 use super::catch_up::POLL_INTERVAL;
 use super::{MAX_CLOCK_SKEW_MS, TenantCommand};
 use crate::service::deletion_files::DeletionCommand;
-use crate::service::tenant_timestamps::TenantTimestamps;
-use crate::service::{DataDirectories, DeletionDependencies, DeletionError, TenantDeletionService};
+use crate::service::{DeletionDependencies, DeletionError, TenantDeletionService, TenantGuard};
 
 /// Minimum interval between warnings that the store fails.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
@@ -107,7 +106,7 @@ impl TenantDeletionService {
     pub(super) async fn poll_store(self) {
         let failures = LogThrottle::new(LOG_INTERVAL);
         loop {
-            // Other nodes get the first turn, because they may know of a readmission that the store lacks.
+            // Other nodes come first: they may have another store, or know of a readmission that this one lacks.
             if self.0.dependencies.cluster.is_some() {
                 sleep(POLL_INTERVAL).await;
             }
@@ -141,28 +140,19 @@ impl DeletionDependencies {
             .filter(|_| self.tenancy.multitenancy_enabled)
     }
 
-    /// Records the stored commands for tenants without data on this node, so that they hold from the first request.
-    /// The others need a real deletion, which a poll starts. Blocks.
-    pub(crate) fn adopt_tombstones(
-        &self,
-        places: &DataDirectories,
-        deleted: &TenantTimestamps,
-        allowed: &TenantTimestamps,
-        now_ms: u64,
-    ) {
-        let Some(store) = self.tombstones().filter(|it| !it.at_start.is_empty()) else {
-            return;
-        };
-        let with_data = places.tenants();
-        for (id, stored) in store.at_start.iter() {
+    /// Rejects the requests of the tenants that the store had as deleted at the start. This records nothing, because
+    /// gossip has not shown yet whether the store is that of the cluster, and recorded deletions spread to all nodes.
+    pub(crate) fn reject_stored_deletions(&self, guard: &TenantGuard, now_ms: u64) {
+        for (id, stored) in self
+            .tombstones()
+            .into_iter()
+            .flat_map(|it| it.at_start.iter())
+        {
             if let Ok(tenant) = TenantId::parse(id)
-                && !with_data.contains(&tenant)
-                && stored.last_ms() <= now_ms.saturating_add(MAX_CLOCK_SKEW_MS)
+                && stored.is_deleted()
+                && stored.deleted_ms <= now_ms.saturating_add(MAX_CLOCK_SKEW_MS)
             {
-                // After a failure, the first poll tries again and reports it.
-                let _ = allowed
-                    .record(&tenant, stored.allowed_ms)
-                    .and_then(|()| deleted.record(&tenant, stored.deleted_ms));
+                guard.reject_requests(&tenant, stored.deleted_ms, None);
             }
         }
     }

@@ -356,7 +356,7 @@ async fn store_with_the_layout_of_another_backend_is_rejected() {
     for (name, is_copy) in [
         ("mfrw2zi/lock", true),
         (&format!("@notice/{notice}/notice.json"), true),
-        ("lock/operator.json", false),
+        ("lock/", false),
     ] {
         let bucket = Arc::new(object_store::memory::InMemory::new());
         bucket
@@ -381,4 +381,15 @@ async fn store_with_the_layout_of_another_backend_is_rejected() {
         Process::start(storage.path(), 0).await,
         Err(StoreError::OtherLayout(_))
     ));
+}
+
+#[tokio::test]
+async fn own_settings_without_a_history_replace_no_later_ones() {
+    let (_root, processes) = two_installations().await;
+    let (source, target) = (&processes[0], &processes[1]);
+    source.set_own(20, None).await;
+    assert!(target.import(&source.export().await).await);
+    target.set_own(30, Some(Attribution::default())).await;
+    source.limits_at(2);
+    assert!(!target.import(&source.export().await).await);
 }
