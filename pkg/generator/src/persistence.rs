@@ -90,9 +90,7 @@ pub(crate) fn restore(tenants: &Arc<Tenants>, homes: Option<&Homes>) -> Restored
     let Some(state_dir) = &tenants.state_dir else {
         return read;
     };
-    if let Some(homes) = homes {
-        homes.restore_awaited_generators(state_dir);
-    }
+    let keeps_list = homes.is_some_and(|homes| homes.restore_awaited_generators(state_dir));
     let (last_run, path) = (&state_dir.last_run, state_dir.path().display());
     let mut directories = state_dir.directories().unwrap_or_else(|error| {
         tenants.dependencies.metrics.restore_failures.inc();
@@ -123,7 +121,7 @@ pub(crate) fn restore(tenants: &Arc<Tenants>, homes: Option<&Homes>) -> Restored
         restore_once(tenants, homes, directory)
     });
     let spilled = homes.map(Homes::spill_directories).unwrap_or_default();
-    read.is_all |= !directories.is_empty() && spilled.is_empty();
+    read.is_all |= !directories.is_empty() && spilled.is_empty() && !keeps_list;
     (read.spilled, read.outdated) = directories
         .into_iter()
         .partition(|it| spilled.contains(it.path()));

@@ -8,7 +8,6 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use homes::limits::MAX_CLOCK_LEAD_MS;
-use lifecycle::durable_files::Replacement;
 use placement::{Member, MemberState, Placement};
 
 use super::Homes;
@@ -25,48 +24,35 @@ const NO_WAIT: &str = "+";
 /// The other generators at the last planned stop. They may have saved the states of tenants.
 #[derive(Debug)]
 pub(super) struct Awaited {
-    /// The content of the file.
-    text: String,
     /// The ids of the generators that have not returned yet.
     generators: Vec<String>,
     /// The time of the stop, in milliseconds since the Unix epoch.
     stopped_ms: u64,
-    /// The time of the first quorum. Before it, this generator may wait for the old cluster to stop.
-    since: Option<Instant>,
+    /// The time for which it has waited with a quorum. Without one, it may be waiting for the old cluster to stop.
+    waited: Duration,
+    /// The time of the previous check, if it had a quorum then.
+    last_quorum: Option<Instant>,
 }
 
 impl Homes {
-    /// Reads and deletes the list of the other generators at the last stop.
-    pub(crate) fn restore_awaited_generators(&self, state_dir: &StateDir) {
-        let path = state_dir.path().join(GENERATORS_FILE);
-        let Ok(text) = fs::read_to_string(&path) else {
-            return;
+    /// Reads the list of the other generators at the last stop. Returns whether the file has to stay: the next process
+    /// needs it if this one ends before the wait does.
+    pub(crate) fn restore_awaited_generators(&self, state_dir: &StateDir) -> bool {
+        let Ok(text) = fs::read_to_string(state_dir.path().join(GENERATORS_FILE)) else {
+            return false;
         };
-        // A file that stays only makes the next start wait.
-        let _ = fs::remove_file(path);
         if text.starts_with(NO_WAIT) {
-            return;
+            remove_list(state_dir);
+            return false;
         }
         let mut lines = text.lines();
         *self.state.awaited.lock() = Some(Awaited {
             stopped_ms: lines.next().and_then(|line| line.parse().ok()).unwrap_or(0),
             generators: lines.map(str::to_owned).collect(),
-            since: None,
-            text,
+            waited: Duration::ZERO,
+            last_quorum: None,
         });
-    }
-
-    /// Writes the list back if the wait is not over, as after a start beside a running cluster of 0.1.0.
-    pub(super) fn keep_awaited_generators(&self, state_dir: &StateDir) {
-        let Some(awaited) = &*self.state.awaited.lock() else {
-            return;
-        };
-        let path = state_dir.path().join(GENERATORS_FILE);
-        let written = fs::create_dir_all(state_dir.path())
-            .and_then(|()| Replacement::of(&path).write(awaited.text.as_bytes()));
-        if let Err(error) = written {
-            tracing::warn!(%error, "cannot save the list of generators; start all generators together, or counters may begin at 0");
-        }
+        true
     }
 
     /// Returns whether it must not become a home yet.
@@ -75,7 +61,12 @@ impl Homes {
         let members = placement.members().iter();
         let others = members.filter(|member| view.peers.contains_key(&*member.id));
         let mut awaited = self.state.awaited.lock();
-        awaited.take_if(|awaited| awaited.is_over(others, view.own.has_quorum, now));
+        let ended = awaited.take_if(|awaited| awaited.is_over(others, view.own.has_quorum, now));
+        if ended.is_some()
+            && let Some(state_dir) = &self.tenants.state_dir
+        {
+            remove_list(state_dir);
+        }
         awaited.is_some()
     }
 }
@@ -89,10 +80,11 @@ impl Awaited {
     ) -> bool {
         let alive: Vec<_> = others.filter(|other| other.is_alive).collect();
         // A generator that has run since before the stop has taken the states of those that stopped. Its incarnation is
-        // the time of its start, but by another clock.
+        // the time of its start, but by another clock. One that is not in the list may have waited at the version gate.
         let before_ms = self.stopped_ms.saturating_add_signed(-MAX_CLOCK_LEAD_MS);
         if alive
             .iter()
+            .filter(|other| self.generators.iter().any(|id| *other.id == **id))
             .any(|other| other.incarnation < before_ms && other.state != MemberState::Leaving)
         {
             return true;
@@ -100,10 +92,11 @@ impl Awaited {
         // One that is about to stop counts, too: it waits for this one to take its tenants.
         self.generators
             .retain(|id| alive.iter().all(|other| *other.id != **id));
-        self.since = self.since.or(has_quorum.then_some(now));
-        let is_late = self
-            .since
-            .is_some_and(|since| now >= since + MAX_WAIT_FOR_GENERATORS);
+        if has_quorum && let Some(last) = self.last_quorum {
+            self.waited += now.saturating_duration_since(last);
+        }
+        self.last_quorum = has_quorum.then_some(now);
+        let is_late = self.waited >= MAX_WAIT_FOR_GENERATORS;
         if is_late && !self.generators.is_empty() {
             tracing::warn!(
                 generators = self.generators.join(", "),
@@ -111,5 +104,46 @@ impl Awaited {
             );
         }
         is_late || self.generators.is_empty()
+    }
+}
+
+fn remove_list(state_dir: &StateDir) {
+    // A file that stays only makes the next start wait.
+    let _ = fs::remove_file(state_dir.path().join(GENERATORS_FILE));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::homes::simulation::member;
+
+    #[test]
+    fn earlier_process_ends_the_wait_only_if_it_was_a_member_at_the_stop() {
+        for (number, want) in [(1, true), (3, false)] {
+            let mut awaited = Awaited {
+                generators: vec!["node-1".to_owned(), "node-2".to_owned()],
+                stopped_ms: 1 << 40,
+                waited: Duration::ZERO,
+                last_quorum: None,
+            };
+            let is_over = awaited.is_over([member(number)].iter(), true, Instant::now());
+            assert_eq!(is_over, want, "node-{number}");
+        }
+    }
+
+    #[test]
+    fn only_time_with_a_quorum_counts_as_waiting() {
+        let mut awaited = Awaited {
+            generators: vec!["absent".to_owned()],
+            stopped_ms: 0,
+            waited: Duration::ZERO,
+            last_quorum: None,
+        };
+        let start = Instant::now();
+        let end = (0..1_000).find(|second| {
+            let now = start + Duration::from_secs(*second);
+            awaited.is_over(std::iter::empty(), !(3..500).contains(second), now)
+        });
+        assert_eq!(end, Some(558));
     }
 }

@@ -104,7 +104,7 @@ impl Bug {
 }
 
 /// Returns an active generator.
-fn member(number: usize) -> Member {
+pub(super) fn member(number: usize) -> Member {
     Member {
         id: format!("node-{number}").into(),
         incarnation: 1,

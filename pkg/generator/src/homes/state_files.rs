@@ -36,7 +36,6 @@ impl Homes {
                 }
             }
         }
-        self.keep_awaited_generators(state_dir);
         state_dir.end_planned_stop(is_complete);
         if tenants > 0 {
             tracing::info!(tenants, "series saved for the next start");

@@ -6,15 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::advertised_state::{AdvertisedState, CANDIDATE, GRPC};
 use super::failure_detector::{FailureDetector, IncarnationId};
 use crate::peers::Isolation;
 use crate::protocol_versions::ProtocolVersions;
 
-/// How long an old node that was alive keeps the gate closed without a heartbeat. A pause must not open it.
-const OLD_NODE_PATIENCE: Duration = Duration::from_secs(30);
+/// The maximum number of old nodes whose stop a closed gate awaits.
+const MAX_AWAITED: usize = 1024;
 
 /// The meaning of another node for the gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +36,9 @@ pub(super) struct VersionGate {
     position: Position,
     /// The ids of the live nodes of 0.1.0.
     old_nodes: BTreeSet<Arc<str>>,
+    /// The old nodes that were alive, and have neither left nor restarted. Silence does not remove them, because it
+    /// may be a partition. Gossip forgets a silent node, so it cannot replace this set.
+    awaited: BTreeSet<IncarnationId>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,14 +110,17 @@ impl VersionGate {
         };
         let is_open = self.position == Position::Open;
         let passed = alive(Sighting::Passed).count() + usize::from(is_open);
-        let may_run = |id: &&IncarnationId| {
-            detector.may_be_alive(id, now)
-                || detector.is_established(id) && detector.age(id, now) < OLD_NODE_PATIENCE
-        };
+        let lasting = || alive(Sighting::Old).filter(|id| detector.is_established(id));
+        let room = MAX_AWAITED.saturating_sub(self.awaited.len());
+        self.awaited.extend(lasting().take(room).cloned());
+        self.awaited
+            .retain(|id| !is_open && !has_stopped(id, others));
+        let is_new =
+            |id: &&IncarnationId| detector.may_be_alive(id, now) && !self.awaited.contains(id);
         // Gossip also passes on dead nodes. They may delay the start, but must not interrupt a member.
         let old = match is_open {
             true => alive(Sighting::Old).count(),
-            false => all(Sighting::Old).filter(may_run).count(),
+            false => self.awaited.len() + all(Sighting::Old).filter(is_new).count(),
         };
         let knows_all = heard(Sighting::Neutral) > 0 && heard(Sighting::Unknown) == 0;
         // Half of a cluster can restart at once. A single old node is more likely a stray one.
@@ -126,8 +132,7 @@ impl VersionGate {
         } else {
             Position::Undecided
         };
-        let lasting = alive(Sighting::Old).filter(|id| detector.is_established(id));
-        self.log(lasting.map(|id| Arc::clone(&id.node)).collect());
+        self.log(lasting().map(|id| Arc::clone(&id.node)).collect());
     }
 
     fn log(&mut self, old_nodes: BTreeSet<Arc<str>>) {
@@ -143,15 +148,26 @@ impl VersionGate {
     }
 }
 
+/// Returns whether a node has announced its stop, or has started again.
+fn has_stopped(id: &IncarnationId, others: &[(IncarnationId, Sighting)]) -> bool {
+    others.iter().any(|(other, sighting)| match sighting {
+        Sighting::Unknown => false,
+        Sighting::Left if other == id => true,
+        _ => other.node == id.node && other.incarnation > id.incarnation,
+    })
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::Position::{Closed, Open, Undecided};
     use super::Sighting::{Left, Neutral, Old, Passed, Unknown};
     use super::*;
 
     fn id(incarnation: u64) -> IncarnationId {
         IncarnationId {
-            node: "other".into(),
+            node: format!("node-{incarnation}").into(),
             incarnation,
             gossip_address: ([127, 0, 0, 1], 7946).into(),
         }
@@ -198,14 +214,34 @@ mod tests {
     }
 
     #[test]
-    fn pause_of_an_old_node_does_not_open_the_gate() {
-        let mut detector = FailureDetector::new(Duration::from_secs(2));
-        let (mut gate, start) = (VersionGate::default(), Instant::now());
-        for second in 0..40 {
-            let now = start + Duration::from_secs(second);
-            detector.update([(id(0), second.min(5)), (id(1), second)], now);
-            gate.update(&[(id(0), Old), (id(1), Neutral)], &detector, true, now);
-            assert_eq!(gate.is_closed(), second < 35, "{second}");
+    fn stop_of_an_old_node_opens_the_gate_but_a_partition_does_not() {
+        let restarted = IncarnationId {
+            incarnation: 9,
+            ..id(0)
+        };
+        for (name, later, want) in [
+            ("silent", Some((id(0), Old)), Closed),
+            ("forgotten by gossip", None, Closed),
+            ("left", Some((id(0), Left)), Open),
+            ("upgraded", Some((restarted.clone(), Neutral)), Open),
+            ("restarted as it was", Some((restarted, Old)), Closed),
+            ("a new cluster runs", Some((id(2), Passed)), Open),
+        ] {
+            let mut detector = FailureDetector::new(Duration::from_secs(2));
+            let (mut gate, start) = (VersionGate::default(), Instant::now());
+            for second in 0..1_000 {
+                let now = start + Duration::from_secs(second);
+                let mut others = vec![(id(1), Neutral)];
+                match second {
+                    ..100 => others.push((id(0), Old)),
+                    _ => others.extend(later.clone()),
+                }
+                let beat = |it: &IncarnationId| if *it == id(0) { second.min(5) } else { second };
+                detector.update(others.iter().map(|(it, _)| (it.clone(), beat(it))), now);
+                gate.update(&others, &detector, true, now);
+                assert!(second >= 100 || gate.is_closed(), "{name}: {second}");
+            }
+            assert_eq!(gate.position, want, "{name}");
         }
     }
 

@@ -80,7 +80,7 @@ fn list_of_generators_lets_counters_continue_if_their_home_starts_last() {
 }
 
 #[test]
-fn generator_without_a_quorum_keeps_its_list_of_generators() {
+fn list_of_generators_stays_on_disk_until_the_wait_is_over() {
     let directory = super::data_directory();
     let mut cluster = Cluster::new(0, Options::default(), directory.path());
     (0..4).for_each(|number| cluster.start(number));
@@ -89,9 +89,16 @@ fn generator_without_a_quorum_keeps_its_list_of_generators() {
     cluster.nodes[3].save_generators(cluster.now_ms);
     let path = cluster.nodes[3].directory.join("state/generators");
     let list = fs::read_to_string(&path).unwrap();
+    // With a directory in it, a start would move the whole state directory aside.
+    fs::create_dir(path.with_file_name("empty")).unwrap();
     cluster.start(3);
-    assert!(!path.exists());
+    assert!(path.exists(), "a kill would lose the list");
     cluster.wait(70_000);
     cluster.stop(&[3]);
     assert_eq!(fs::read_to_string(&path).unwrap(), list);
+    for number in GENERATORS {
+        cluster.start(number);
+    }
+    cluster.wait(10_000);
+    assert!(!path.exists());
 }
