@@ -101,6 +101,11 @@ impl Distributor {
     }
 }
 
+/// Declares a route of a receiver. Its clients need the role `write`.
+fn writer_route(path: &str) -> server::Route {
+    server::Route::any(path, server::Access::TenantWriter)
+}
+
 fn skip_metrics(headers: &HeaderMap) -> bool {
     headers.contains_key(NO_GENERATE_METRICS)
 }

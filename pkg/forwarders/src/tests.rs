@@ -75,11 +75,13 @@ impl Sink {
 
 fn sink_routes(sink: Sink) -> axum::Router {
     let export = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
-    call_routes([export], usize::MAX, move |parts, body| {
+    let method = server::Route::any(export, server::Access::Public);
+    call_routes([method], usize::MAX, move |parts, body| {
         let sink = sink.clone();
         let tenant = parts.headers["x-scope-orgid"].to_str().unwrap().to_owned();
         async move { unary(body, |message| sink.respond(tenant, message)).await }
     })
+    .into_router()
 }
 
 /// Forwarders, each with one sink as its endpoint.

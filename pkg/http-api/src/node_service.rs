@@ -1,13 +1,12 @@
 //! The server of `/spanmill.v1.Node/...`: passes each call of another node to its component.
 
-use axum::Router;
 use deletion::{ALLOW_TENANT, DELETE_TENANT, DELETIONS, TenantDeletionService};
 use node::rpc::{CallRoutes, Encoded, QUERY_SPANS};
 use query_api::span_queries::SpanQueries;
 use scheduler::{JobClass, Scheduler, Stopped};
 use serde::Serialize;
-use server::NodeAuthentication;
 use server::request_job::status_of;
+use server::{DeclaredRouter, NodeAuthentication};
 use tonic::Status;
 
 use crate::attention::ATTENTION;
@@ -47,7 +46,11 @@ pub struct NodeService {
 
 impl NodeService {
     /// Returns the routes for the internal listener.
-    pub fn routes(self, authentication: NodeAuthentication, max_message_bytes: usize) -> Router {
+    pub fn routes(
+        self,
+        authentication: NodeAuthentication,
+        max_message_bytes: usize,
+    ) -> DeclaredRouter {
         CallRoutes::new(self, authentication, max_message_bytes)
             .serve(DELETE_TENANT, |node, command| async move {
                 Encoded::json(&node.deletion.delete_for_node(&command).await?)

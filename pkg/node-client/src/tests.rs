@@ -32,10 +32,12 @@ fn connection_to_a_node() -> Connection {
         assert_eq!(headers[NODE_TOKEN_HEADER], "token");
         uri.query().unwrap().repeat(LARGE)
     };
-    let routes = call_routes(["/test/Echo"], LARGE, |parts, body| async move {
+    let method = server::Route::any("/test/Echo", server::Access::Public);
+    let routes = call_routes([method], LARGE, |parts, body| async move {
         assert_eq!(parts.headers[NODE_TOKEN_HEADER], "token");
         unary(body, |message| async move { Ok::<_, Status>(message) }).await
     })
+    .into_router()
     .route(
         "/test/Forbidden",
         post(async |_: Bytes| StatusCode::FORBIDDEN),

@@ -8,6 +8,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
+use server::DeclaredRouter;
 use server::error_response::ErrorResponse;
 use server::grpc::Health;
 use tokio::sync::watch;
@@ -110,6 +111,11 @@ impl Readiness {
     /// Rejects requests to `routes` with `Retry-After` until a stage is reached. Rejects them
     /// before the body is read. gRPC health checks are always served.
     pub fn serves_from(&self, stage: Stage, routes: Router) -> Router {
+        routes.route_layer(from_fn_with_state((self.clone(), stage), reject_early))
+    }
+
+    /// Wraps routes with declarations, as [`serves_from`](Self::serves_from) does.
+    pub fn serves_declared_from(&self, stage: Stage, routes: DeclaredRouter) -> DeclaredRouter {
         routes.route_layer(from_fn_with_state((self.clone(), stage), reject_early))
     }
 

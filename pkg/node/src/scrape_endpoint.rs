@@ -9,6 +9,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Json, Response};
+use axum::routing::get;
 use exposition::{Negotiated, ResponseOptions, empty_response, write_response};
 use generator::Generator;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, VARY};
@@ -20,11 +21,13 @@ use scheduler::JobClass;
 use serde::Deserialize;
 use serde_json::json;
 use server::request_job::{respond_in_job, streamed};
-use server::{Access, PeerAddress, Route, RouteTable, Tenancy};
+use server::{Access, DeclaredRouter, PeerAddress, Route, RouteTable, Tenancy};
 use telemetry::Expected as _;
 use tenant_config::remote_write::relabel::is_label_name;
 
 use self::known_scrapers::{Client, Scrapers};
+use crate::cluster::NODE_SCRAPE_PREFIX;
+use crate::rpc::node_route;
 
 /// The header of an empty response from a generator that is not the tenant's home. Its value is `moving` if
 /// the generator has counts of the tenant, and `unknown` otherwise.
@@ -85,14 +88,28 @@ pub fn routes(
     address: SocketAddr,
     prefix: &str,
 ) -> axum::Router {
-    let path = format!("{prefix}/metrics/generated");
-    route_table(&path).router.with_state(Scrape {
-        tenancy,
-        address,
-        path: path.into(),
-        scrapers: Arc::new(Scrapers::new(generator.dependencies().clock.unix_millis())),
-        generator,
-    })
+    let scrape = Scrape::new(generator, tenancy, address, prefix);
+    route_table(&scrape.path).router.with_state(scrape)
+}
+
+/// Returns the same routes for the scrape proxies of a cluster. The caller must authenticate these nodes.
+pub(crate) fn node_routes(
+    generator: Generator,
+    tenancy: Tenancy,
+    address: SocketAddr,
+) -> DeclaredRouter {
+    node_table().with_state(Scrape::new(generator, tenancy, address, NODE_SCRAPE_PREFIX))
+}
+
+pub(crate) fn declared_node_routes() -> Vec<Route> {
+    node_table().routes().to_vec()
+}
+
+fn node_table() -> DeclaredRouter<Scrape> {
+    let path = format!("{NODE_SCRAPE_PREFIX}/metrics/generated");
+    DeclaredRouter::default()
+        .route(node_route(&path), get(metrics))
+        .route(node_route(&format!("{path}/targets")), get(targets))
 }
 
 /// Declares the routes below `prefix`. In a cluster, the scrape proxy serves the same routes.
@@ -204,6 +221,16 @@ async fn metrics(
 }
 
 impl Scrape {
+    fn new(generator: Generator, tenancy: Tenancy, address: SocketAddr, prefix: &str) -> Self {
+        Self {
+            tenancy,
+            address,
+            path: format!("{prefix}/metrics/generated").into(),
+            scrapers: Arc::new(Scrapers::new(generator.dependencies().clock.unix_millis())),
+            generator,
+        }
+    }
+
     fn now_ms(&self) -> i64 {
         self.generator.dependencies().clock.unix_millis()
     }

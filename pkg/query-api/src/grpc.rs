@@ -7,13 +7,12 @@ pub(super) mod messages;
 mod requests;
 mod streaming;
 
-use axum::Router;
 use bytes::Bytes;
 use http::request::Parts;
 use prost::Message;
 use proto::tempopb;
 use server::grpc::call_routes;
-use server::{Access, Route};
+use server::{Access, DeclaredRouter, Route};
 use tonic::Status;
 
 use self::messages::{METRICS, found_trace, instant_series, summary, time_series};
@@ -55,8 +54,9 @@ impl TraceqlApi {
     }
 
     /// Returns the services for the port of the HTTP API.
-    pub fn grpc_routes(self) -> Router {
-        call_routes(METHODS, MAX_REQUEST_BYTES, move |parts, body| {
+    pub fn grpc_routes(self) -> DeclaredRouter {
+        let methods = Self::declared_grpc_routes();
+        call_routes(methods, MAX_REQUEST_BYTES, move |parts, body| {
             let api = self.clone();
             async move {
                 let messages = match parts.uri.path() {

@@ -13,7 +13,6 @@ mod message_body;
 use std::convert::Infallible;
 use std::future::ready;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -35,6 +34,7 @@ pub use self::message_body::{MessageBody, PREFIX_BYTES, message_prefix, prefix_w
 use crate::decompression::{self, Encoding};
 use crate::memory_budget::RequestMemory;
 use crate::nodes::NODE_ENCODING;
+use crate::{DeclaredRouter, Route};
 
 /// The `Content-Type` of gRPC.
 pub const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
@@ -76,12 +76,12 @@ pub async fn accept_call<F: Future<Output: IntoResponse>>(
     response
 }
 
-/// Creates routes for the gRPC methods with these paths, whose calls go to [`accept_call`].
+/// Mounts gRPC methods, whose calls go to [`accept_call`].
 pub fn call_routes<F, R>(
-    paths: impl IntoIterator<Item = &'static str>,
+    methods: impl IntoIterator<Item = Route>,
     max_message_bytes: usize,
     handle: F,
-) -> Router
+) -> DeclaredRouter
 where
     F: Fn(Parts, MessageBody<Body>) -> R + Clone + Send + Sync + 'static,
     R: Future<Output = Response<GrpcBody>> + Send + 'static,
@@ -89,8 +89,8 @@ where
     let service = service_fn(move |request| {
         accept_call(request, max_message_bytes, handle.clone()).map(Ok::<_, Infallible>)
     });
-    let router = |router: Router, path| router.route_service(path, service.clone());
-    paths.into_iter().fold(Router::new(), router)
+    let mount = |router: DeclaredRouter, method| router.service(method, service.clone());
+    methods.into_iter().fold(DeclaredRouter::default(), mount)
 }
 
 /// Applies the checks of [`accept_call`] to services of tonic, which get the messages decompressed.

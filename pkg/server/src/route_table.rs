@@ -46,7 +46,7 @@ pub enum Access {
 }
 
 /// The declaration of a route.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The method; `None` for all methods. `GET` includes `HEAD`.
     pub method: Option<Method>,

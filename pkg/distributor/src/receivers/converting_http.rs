@@ -4,16 +4,15 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use http::request::Parts;
 use http::{StatusCode, header};
 use model::{Push, PushOutcome, TenantId};
-use server::CorsConfig;
+use server::{CorsConfig, DeclaredRouter};
 
-use super::{BodyLimits, conversion_error, convert_request, skip_metrics};
+use super::{BodyLimits, conversion_error, convert_request, skip_metrics, writer_route};
 use crate::Distributor;
 use crate::conversion::ConversionError;
 use crate::error::ReceiveError;
@@ -42,10 +41,10 @@ pub(super) struct Conversion {
 
 impl ConvertingHttpReceiver {
     /// Returns the routes: POST to each path.
-    pub(super) fn router(self, cors: &CorsConfig) -> Router {
-        let mut router = Router::new();
+    pub(super) fn router(self, cors: &CorsConfig) -> DeclaredRouter {
+        let mut router = DeclaredRouter::default();
         for path in self.paths {
-            router = router.route(path, post(spans).fallback(not_post));
+            router = router.route(writer_route(path), post(spans).fallback(not_post));
         }
         let router = router.fallback(unknown_path).with_state(Arc::new(self));
         match cors.layer() {

@@ -4,7 +4,6 @@
 
 use std::time::Instant;
 
-use axum::Router;
 use axum::body::Body;
 use axum::middleware::from_fn_with_state;
 use axum::routing::post;
@@ -12,11 +11,11 @@ use bytes::Bytes;
 use http::Response;
 use http::request::Parts;
 use server::grpc::{Health, MessageBody, accept_call, limit_messages};
-use server::{Access, RequestMemory, Route};
+use server::{DeclaredRouter, RequestMemory, Route};
 use tonic::Status;
 use tonic::body::Body as GrpcBody;
 
-use super::{conversion_error, convert_request};
+use super::{conversion_error, convert_request, writer_route};
 use crate::Distributor;
 use crate::config::JaegerGrpcConfig;
 use crate::conversion::jaeger;
@@ -28,21 +27,18 @@ const POST_SPANS: &str = "/jaeger.api_v2.CollectorService/PostSpans";
 impl Distributor {
     /// Declares the routes of Jaeger's gRPC port.
     pub fn declared_jaeger_grpc_routes() -> Vec<Route> {
-        vec![
-            Route::any(POST_SPANS, Access::TenantWriter),
-            Health::declared_route(),
-        ]
+        vec![writer_route(POST_SPANS), Health::declared_route()]
     }
 
     /// Returns the routes of Jaeger's gRPC port: `CollectorService` and the gRPC health service.
-    pub fn jaeger_grpc_router(&self, config: &JaegerGrpcConfig, health: &Health) -> Router {
+    pub fn jaeger_grpc_router(&self, config: &JaegerGrpcConfig, health: &Health) -> DeclaredRouter {
         let (distributor, limit) = (self.clone(), config.max_message_bytes());
         let handle = |parts, body| post_spans(distributor, parts, body);
-        Router::new()
+        DeclaredRouter::default()
             .fallback(unknown)
             .layer(from_fn_with_state(limit, limit_messages))
             .route(
-                POST_SPANS,
+                writer_route(POST_SPANS),
                 post(move |call| accept_call(call, limit, handle)),
             )
             .merge(health.router(&[SERVICE]))

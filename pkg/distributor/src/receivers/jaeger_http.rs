@@ -1,11 +1,10 @@
 //! The receiver for Jaeger's Thrift over HTTP, in the binary encoding.
 
-use axum::Router;
 use http::request::Parts;
-use server::{Access, Route};
+use server::{DeclaredRouter, Route};
 
 use super::converting_http::{Conversion, ConvertingHttpReceiver};
-use super::{BodyLimits, content_type, media_type};
+use super::{BodyLimits, content_type, media_type, writer_route};
 use crate::Distributor;
 use crate::config::ThriftHttpConfig;
 use crate::conversion::jaeger;
@@ -17,11 +16,11 @@ const PATH: &str = "/api/traces";
 impl Distributor {
     /// Declares the routes of Jaeger's HTTP port.
     pub fn declared_jaeger_http_routes() -> Vec<Route> {
-        vec![Route::any(PATH, Access::TenantWriter)]
+        vec![writer_route(PATH)]
     }
 
     /// Returns the routes of Jaeger's HTTP port: `POST /api/traces`.
-    pub fn jaeger_http_router(&self, config: &ThriftHttpConfig) -> Router {
+    pub fn jaeger_http_router(&self, config: &ThriftHttpConfig) -> DeclaredRouter {
         let receiver = ConvertingHttpReceiver {
             distributor: self.clone(),
             receiver: Receiver::JaegerThriftHttp,

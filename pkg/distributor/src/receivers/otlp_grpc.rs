@@ -6,7 +6,6 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::Router;
 use axum::body::Body;
 use axum::middleware::from_fn_with_state;
 use axum::routing::any;
@@ -14,12 +13,11 @@ use http::Response;
 use http::request::Parts;
 use prost::Message;
 use server::grpc::{Health, MessageBody, accept_call, call_routes, limit_messages};
-use server::{Access, DirectRoute, Route};
+use server::{DeclaredRouter, DirectRoute, Route};
 use tonic::Status;
 use tonic::body::Body as GrpcBody;
-use tonic::service::Routes;
 
-use super::response;
+use super::{response, writer_route};
 use crate::Distributor;
 use crate::config::GrpcReceiverConfig;
 use crate::error::ReceiveError;
@@ -47,26 +45,25 @@ impl Distributor {
 
     /// Declares the routes of the OTLP/gRPC port.
     pub fn declared_grpc_routes() -> Vec<Route> {
-        let methods = [EXPORT, EXPORT_METRICS, EXPORT_LOGS].map(str::to_owned);
-        let services =
-            [SERVICE, REFLECTION_V1, REFLECTION_V1_ALPHA].map(|name| format!("/{name}/{{*rest}}"));
-        methods
-            .iter()
-            .chain(&services)
-            .map(|path| Route::any(path, Access::TenantWriter))
+        [EXPORT, EXPORT_METRICS, EXPORT_LOGS]
+            .map(writer_route)
+            .into_iter()
+            .chain([SERVICE, REFLECTION_V1, REFLECTION_V1_ALPHA].map(service_route))
             .chain([Health::declared_route()])
             .collect()
     }
 
     /// Returns the routes of the OTLP/gRPC port: `TraceService`, and gRPC's health and reflection
     /// services.
-    pub fn grpc_router(&self, config: &GrpcReceiverConfig, health: &Health) -> Router {
-        let mut routes = Routes::builder();
+    pub fn grpc_router(&self, config: &GrpcReceiverConfig, health: &Health) -> DeclaredRouter {
+        let mut routes = DeclaredRouter::default().fallback(unknown_service);
         let v1 = reflection(REFLECTION_V1).build_v1();
         let v1alpha = reflection(REFLECTION_V1_ALPHA).build_v1alpha();
         match (v1, v1alpha) {
             (Ok(v1), Ok(v1alpha)) => {
-                routes.add_service(v1).add_service(v1alpha);
+                routes = routes
+                    .service(service_route(REFLECTION_V1), v1)
+                    .service(service_route(REFLECTION_V1_ALPHA), v1alpha);
             }
             (Err(error), _) | (_, Err(error)) => {
                 tracing::warn!(%error, "grpc reflection is not available");
@@ -75,13 +72,14 @@ impl Distributor {
         let (distributor, limit) = (Arc::new(self.clone()), config.max_message_bytes());
         let export = move |parts, body| export(Arc::clone(&distributor), parts, body);
         routes
-            .routes()
-            .into_axum_router()
-            .route(&format!("/{SERVICE}/{{*rest}}"), any(unknown))
+            .route(service_route(SERVICE), any(unknown))
             .layer(from_fn_with_state(limit, limit_messages))
-            .route(EXPORT_METRICS, any(async || not_traces("metrics")))
-            .route(EXPORT_LOGS, any(async || not_traces("logs")))
-            .merge(call_routes([EXPORT], limit, export))
+            .route(
+                writer_route(EXPORT_METRICS),
+                any(async || not_traces("metrics")),
+            )
+            .route(writer_route(EXPORT_LOGS), any(async || not_traces("logs")))
+            .merge(call_routes([writer_route(EXPORT)], limit, export))
             .merge(health.router(&[SERVICE]))
     }
 }
@@ -96,6 +94,15 @@ async fn export(
     let result = distributor.receive_call(receiver, parts, body, unchanged);
     let encode = |outcome| response(outcome).encode_to_vec();
     distributor.finish_call(receiver, result.await, started, encode)
+}
+
+/// Declares all methods of a service.
+fn service_route(name: &str) -> Route {
+    writer_route(&format!("/{name}/{{*rest}}"))
+}
+
+async fn unknown_service() -> Response<GrpcBody> {
+    Status::unimplemented("").into_http()
 }
 
 async fn unknown() -> Response<GrpcBody> {

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
@@ -18,9 +17,11 @@ use proto::otlp::collector::ExportTraceServiceResponse;
 use serde_json::json;
 use server::client_message::append_message;
 use server::error_response::MediaType;
-use server::{Access, DirectRoute, Route};
+use server::{DeclaredRouter, DirectRoute, Route};
 
-use super::{BodyLimits, content_type, convert_request, media_type, response, skip_metrics};
+use super::{
+    BodyLimits, content_type, convert_request, media_type, response, skip_metrics, writer_route,
+};
 use crate::Distributor;
 use crate::config::HttpReceiverConfig;
 use crate::error::ReceiveError;
@@ -57,14 +58,14 @@ impl Distributor {
 
     /// Declares the routes of the OTLP/HTTP port.
     pub fn declared_http_routes(traces_path: &str) -> Vec<Route> {
-        vec![Route::any(traces_path, Access::TenantWriter)]
+        vec![writer_route(traces_path)]
     }
 
     /// Returns the routes of the OTLP/HTTP port: POST to the path for traces.
-    pub fn http_router(&self, config: &HttpReceiverConfig) -> Router {
+    pub fn http_router(&self, config: &HttpReceiverConfig) -> DeclaredRouter {
         let state = self.http_state(config);
-        let router = Router::new()
-            .route(&state.path, post(traces).fallback(not_post))
+        let router = DeclaredRouter::default()
+            .route(writer_route(&state.path), post(traces).fallback(not_post))
             .fallback(unknown_path)
             .with_state(state);
         match config.cors.layer() {

@@ -1,11 +1,10 @@
 //! The receiver for Zipkin over HTTP: version 1 in JSON, version 2 in JSON and protobuf.
 
-use axum::Router;
 use http::request::Parts;
-use server::{Access, Route};
+use server::{DeclaredRouter, Route};
 
 use super::converting_http::{Conversion, ConvertingHttpReceiver};
-use super::{BodyLimits, content_type, media_type};
+use super::{BodyLimits, content_type, media_type, writer_route};
 use crate::Distributor;
 use crate::config::ZipkinConfig;
 use crate::conversion::zipkin::{self, Options};
@@ -18,13 +17,11 @@ const V2_SPANS: &str = "/api/v2/spans";
 impl Distributor {
     /// Declares the routes of the Zipkin port.
     pub fn declared_zipkin_routes() -> Vec<Route> {
-        [V1_SPANS, V2_SPANS]
-            .map(|path| Route::any(path, Access::TenantWriter))
-            .into()
+        [V1_SPANS, V2_SPANS].map(writer_route).into()
     }
 
     /// Returns the routes of the Zipkin port: POST to the paths for spans of both versions.
-    pub fn zipkin_router(&self, config: &ZipkinConfig) -> Router {
+    pub fn zipkin_router(&self, config: &ZipkinConfig) -> DeclaredRouter {
         let options = Options {
             parse_string_tags: config.parse_string_tags,
         };

@@ -46,7 +46,8 @@ fn recorded_requests() -> Vec<Bytes> {
 impl Node {
     fn serve(&self, knows_encoding: bool) -> SocketAddr {
         let (node, rejections) = (self.clone(), Arc::clone(&self.rejections));
-        let routes = call_routes([PATH], 8 << 20, move |parts, body| {
+        let method = server::Route::any(PATH, server::Access::Public);
+        let routes = call_routes([method], 8 << 20, move |parts, body| {
             let (messages, contexts) = (node.messages.clone(), node.contexts.lock().clone());
             async move {
                 let record = |message| {
@@ -56,7 +57,8 @@ impl Node {
                 let key = Some(ContextKey::new(&tenant(), 0));
                 contexts.unary(key, &parts.headers, body, record).await
             }
-        });
+        })
+        .into_router();
         let routes = routes.layer(from_fn(move |request: Request, next: Next| {
             let rejects = !knows_encoding && request.headers().contains_key(ENCODING);
             *rejections.lock() += usize::from(rejects);

@@ -5,7 +5,6 @@
 
 use std::time::{Duration, Instant};
 
-use axum::Router;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -16,7 +15,7 @@ use http::HeaderMap;
 use node_client::Purpose;
 use placement::{Member, MemberState};
 use ring::{Isolation, MemberStatus};
-use server::NodeAuthentication;
+use server::{DeclaredRouter, NodeAuthentication};
 use telemetry::LogThrottle;
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -43,7 +42,7 @@ const MAX_THREADS: usize = 4;
 
 impl Cluster {
     /// Returns the gRPC method as a route for the internal listener. It authenticates nodes itself.
-    pub fn heartbeat_routes(&self, authentication: NodeAuthentication) -> Router {
+    pub fn heartbeat_routes(&self, authentication: NodeAuthentication) -> DeclaredRouter {
         let voter = self.voter.clone();
         let threads = motion_threads();
         let answer = async move |_, message: Bytes| {

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use axum::Router;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -10,7 +9,7 @@ use generator::{AnswerError, Call, Homes, TICK, TenantThreads, Unsendable};
 use node_client::{CallError, Purpose};
 use remote_write::RemoteWrite;
 use scheduler::MemoryLimit;
-use server::NodeAuthentication;
+use server::{DeclaredRouter, NodeAuthentication};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout, timeout_at};
 use tonic::Status;
@@ -81,7 +80,7 @@ impl HomeCalls {
         homes: Homes,
         memory_limit: MemoryLimit,
         authentication: NodeAuthentication,
-    ) -> Router {
+    ) -> DeclaredRouter {
         let threads = ThreadPool::new("home-answers", MAX_THREADS);
         let admission = homes.clone();
         let reserve = move |bytes| admission.reserve_transfer(bytes, Instant::now());

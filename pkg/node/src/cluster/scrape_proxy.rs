@@ -24,7 +24,7 @@ use overrides::Overrides;
 use placement::{Member, MemberState};
 use serde_json::{Value, json};
 use server::tenancy::TENANT_HEADER;
-use server::{NodeAuthentication, PeerAddress, Tenancy};
+use server::{DeclaredRouter, NodeAuthentication, PeerAddress, Tenancy};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt as _;
 
@@ -63,7 +63,7 @@ pub struct ScrapeProxy {
     address: SocketAddr,
     path: Arc<str>,
     /// The scrape endpoint of this node's generator.
-    own: Option<Router>,
+    own: Option<DeclaredRouter>,
     connections: NodeConnections,
 }
 
@@ -77,9 +77,8 @@ impl ScrapeProxy {
     ) -> Self {
         let address = cluster.ring.identity().address;
         Self {
-            own: generator.map(|generator| {
-                scrape_endpoint::routes(generator.clone(), tenancy, address, NODE_SCRAPE_PREFIX)
-            }),
+            own: generator
+                .map(|generator| scrape_endpoint::node_routes(generator.clone(), tenancy, address)),
             cluster,
             overrides,
             tenancy,
@@ -104,7 +103,7 @@ impl ScrapeProxy {
 
     /// Returns the scrape endpoint of this node's generator for the internal listener. It authenticates nodes
     /// itself.
-    pub fn node_routes(&self, authentication: NodeAuthentication) -> Option<Router> {
+    pub fn node_routes(&self, authentication: NodeAuthentication) -> Option<DeclaredRouter> {
         Some(
             self.own
                 .clone()?
@@ -148,7 +147,7 @@ impl ScrapeProxy {
         {
             let mut forwarded = forwarded.body(Body::empty()).ok()?;
             scraper.map(|scraper| forwarded.extensions_mut().insert(scraper));
-            return own.oneshot(forwarded).await.ok();
+            return own.into_router().oneshot(forwarded).await.ok();
         }
         if let Some(PeerAddress(address)) = scraper {
             headers.insert(

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use bytes::Bytes;
 use generator::{Generator, shard_settings};
 use model::TenantId;
 use node_client::Purpose;
 use overrides::Overrides;
 use prost::Message as _;
-use server::{MemoryBudget, NodeAuthentication};
+use server::{DeclaredRouter, MemoryBudget, NodeAuthentication};
 use streams::{Generators, Request, Response};
 use tonic::Status;
 
@@ -65,7 +64,7 @@ impl StreamCalls {
         generator: Generator,
         budget: MemoryBudget,
         authentication: NodeAuthentication,
-    ) -> Router {
+    ) -> DeclaredRouter {
         let answer = async move |_, message: Bytes| {
             let request = Request::decode(message)
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;

@@ -5,7 +5,6 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use bytes::Bytes;
@@ -14,8 +13,8 @@ use http::{HeaderMap, HeaderValue, Response, header};
 use http_body_util::BodyExt as _;
 use node_client::{ChunkReader, Chunks};
 use scheduler::MemoryLimit;
-use server::NodeAuthentication;
 use server::grpc::{CONTENT_TYPE, accept_call, unary_response};
+use server::{DeclaredRouter, NodeAuthentication};
 use telemetry::LogThrottle;
 use tokio::task::yield_now;
 use tokio::time::timeout;
@@ -23,7 +22,7 @@ use tonic::Status;
 use tonic::body::Body as GrpcBody;
 use tower::service_fn;
 
-use crate::rpc::authenticate;
+use crate::rpc::{authenticate, node_route};
 
 /// How long a caller may send nothing before its request is complete.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,7 +48,7 @@ pub(super) fn transfer_route<F, G: Send + 'static>(
     authentication: NodeAuthentication,
     reserve: impl Fn(usize) -> Option<G> + Clone + Send + Sync + 'static,
     handle: impl FnOnce(Bytes) -> F + Clone + Send + Sync + 'static,
-) -> Router
+) -> DeclaredRouter
 where
     F: Future<Output = Result<Vec<Bytes>, Status>> + Send + 'static,
 {
@@ -71,7 +70,7 @@ where
         let response = answer.map(move |answer| respond(answer, compresses));
         accept_call(head, 0, move |_, _| response).map(Ok::<_, Infallible>)
     });
-    Router::new().route_service(path, service)
+    DeclaredRouter::default().service(node_route(path), service)
 }
 
 async fn read<G>(
@@ -213,7 +212,8 @@ mod tests {
             ..NodeAuthenticationConfig::default()
         };
         let nodes = NodeAuthentication::new(&guarded);
-        let unary = routes_for_nodes(["/t/Old"], LARGE, nodes.clone(), |_, it| ready(Ok(it)));
+        let unary =
+            routes_for_nodes(["/t/Old"], LARGE, nodes.clone(), |_, it| ready(Ok(it))).into_router();
         let unary = unary.layer(from_fn(async |request: Request, next: Next| match request
             .headers()
             .contains_key(ENCODING)
@@ -224,6 +224,7 @@ mod tests {
         let routes = transfer_route("/t/New", (2 * LARGE).into(), nodes, Some, |it| {
             ready(Ok(vec![it]))
         })
+        .into_router()
         .merge(unary);
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), "test").unwrap();
         let (address, tasks, shutdown) = (listener.local_addr(), TaskGroup::new(), Shutdown::new());

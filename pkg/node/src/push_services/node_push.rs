@@ -38,7 +38,9 @@ use server::nodes::{
     COLLECTION_LAG_HEADER, COPY_AGE_HEADER, ContextKey, Contexts, MAX_COPY_AGE, NODE_PUSH,
     NODE_PUSH_ALL, NODE_TAKE_ALL_EDGES, NODE_TAKE_EDGES, NotApplied, PushMetadata,
 };
-use server::{DirectRoute, MemoryBudget, NodeAuthentication, RequestMemory, Tenancy};
+use server::{
+    DeclaredRouter, DirectRoute, MemoryBudget, NodeAuthentication, RequestMemory, Tenancy,
+};
 use telemetry::LogThrottle;
 use tokio::task::yield_now;
 use tonic::Status;
@@ -141,10 +143,11 @@ impl NodePushService {
     /// themselves, so other authentication on that listener must exempt their paths. Pushes may be
     /// as long as those that distributors receive from clients, and count against the memory
     /// budget.
-    pub fn routes(&self, max_push_bytes: usize, max_message_bytes: usize) -> axum::Router {
+    pub fn routes(&self, max_push_bytes: usize, max_message_bytes: usize) -> DeclaredRouter {
         let of = |paths: &[&'static str], max_bytes| {
             let pushes = self.clone();
-            call_routes(paths.iter().copied(), max_bytes, move |parts, body| {
+            let methods = paths.iter().copied().map(crate::rpc::node_route);
+            call_routes(methods, max_bytes, move |parts, body| {
                 pushes.clone().call(parts, body)
             })
         };

@@ -1,9 +1,8 @@
 //! Receives the records of recent pushes from other distributors.
 
-use axum::Router;
 use bytes::Bytes;
 use distributor::{PushHistory, RECORD_PUSHES};
-use server::NodeAuthentication;
+use server::{DeclaredRouter, NodeAuthentication};
 use tonic::Status;
 
 use crate::rpc::routes_for_nodes;
@@ -12,7 +11,10 @@ use crate::rpc::routes_for_nodes;
 const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
 /// Returns the method as a route for the internal listener.
-pub fn push_record_routes(history: PushHistory, authentication: NodeAuthentication) -> Router {
+pub fn push_record_routes(
+    history: PushHistory,
+    authentication: NodeAuthentication,
+) -> DeclaredRouter {
     let receive = async move |_, message: Bytes| match history.receive(&message) {
         Ok(()) => Ok(Bytes::new()),
         Err(error) => Err(Status::invalid_argument(error.to_string())),

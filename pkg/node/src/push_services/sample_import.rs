@@ -13,11 +13,13 @@ use http::request::Parts;
 use remote_write::{ChunkError, ImportError};
 use server::authentication::PeerIdentity;
 use server::grpc::{call_routes, unary};
-use server::{NodeAuthentication, Tenancy};
+use server::{DeclaredRouter, NodeAuthentication, Tenancy};
 use telemetry::{LogThrottle, error_chain};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tonic::Status;
+
+use crate::rpc::node_route;
 
 /// The path of the gRPC method.
 pub const TAKE_SAMPLES: &str = "/spanmill.v1.Generator/TakeSamples";
@@ -43,14 +45,15 @@ pub fn sample_import_routes(
     generator: Generator,
     authentication: NodeAuthentication,
     max_message_bytes: usize,
-) -> axum::Router {
+) -> DeclaredRouter {
     let service = Arc::new(ImportService {
         generator,
         authentication,
         imports: Semaphore::new(MAX_CONCURRENT_IMPORTS),
         log: LogThrottle::new(LOG_INTERVAL),
     });
-    call_routes([TAKE_SAMPLES], max_message_bytes, move |parts, body| {
+    let method = node_route(TAKE_SAMPLES);
+    call_routes([method], max_message_bytes, move |parts, body| {
         let service = service.clone();
         async move {
             // Authentication comes before the body is read, so that unauthenticated callers

@@ -12,7 +12,7 @@ use model::{Push, PushError, PushSpans as _, TenantId};
 use otlp::Request as OtlpRequest;
 use server::grpc::{MessageBody, call_routes, unary};
 use server::memory_budget::INITIAL_RESERVATION_BYTES;
-use server::{MemoryBudget, RequestMemory, Tenancy};
+use server::{Access, DeclaredRouter, MemoryBudget, RequestMemory, Route, Tenancy};
 use tonic::body::Body as GrpcBody;
 use tonic::{Code, Status};
 
@@ -22,7 +22,12 @@ use crate::cluster::TenantDirectory;
 const NO_METRICS: &str = "no-generate-metrics";
 /// The gRPC service of [`tempo_push_routes`].
 pub const PUSH_SERVICE: &str = "tempopb.MetricsGenerator";
-pub(super) const PUSH_SPANS: &str = "/tempopb.MetricsGenerator/PushSpans";
+const PUSH_SPANS: &str = "/tempopb.MetricsGenerator/PushSpans";
+
+/// Declares the method. Its clients are no nodes of this cluster.
+pub(super) fn declared_route() -> Route {
+    Route::any(PUSH_SPANS, Access::TenantWriter)
+}
 
 /// Returns the gRPC service as routes for the internal listener. Pushes reserve memory from `budget`.
 pub fn tempo_push_routes(
@@ -31,14 +36,14 @@ pub fn tempo_push_routes(
     tenancy: Tenancy,
     max_message_bytes: usize,
     budget: MemoryBudget,
-) -> axum::Router {
+) -> DeclaredRouter {
     let service = PushService {
         generator,
         directory,
         tenancy,
         budget,
     };
-    call_routes([PUSH_SPANS], max_message_bytes, move |parts, body| {
+    call_routes([declared_route()], max_message_bytes, move |parts, body| {
         service.clone().call(parts, body)
     })
 }

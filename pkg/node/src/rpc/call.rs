@@ -3,13 +3,12 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use axum::Router;
 use bytes::Bytes;
 use http::request::Parts;
 use query_api::span_queries::NodeQuestion;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use server::NodeAuthentication;
+use server::{DeclaredRouter, NodeAuthentication};
 use tonic::Status;
 
 use super::{NodeMethod, compression, read, routes_for_nodes, write};
@@ -58,7 +57,7 @@ pub struct CallRoutes<S> {
     state: S,
     authentication: NodeAuthentication,
     max_message_bytes: usize,
-    router: Router,
+    router: DeclaredRouter,
 }
 
 impl<Q, A> Call<Q, A> {
@@ -124,7 +123,7 @@ impl<S: Clone + Send + Sync + 'static> CallRoutes<S> {
             state,
             authentication,
             max_message_bytes,
-            router: Router::new(),
+            router: DeclaredRouter::default(),
         }
     }
 
@@ -152,7 +151,7 @@ impl<S: Clone + Send + Sync + 'static> CallRoutes<S> {
     }
 
     /// Returns the routes for the internal listener.
-    pub fn finish(self) -> Router {
+    pub fn finish(self) -> DeclaredRouter {
         self.router
     }
 }

@@ -199,7 +199,7 @@ impl Node {
         let listener = Listener::bind(self.address, "test").unwrap();
         self.listening = Shutdown::new();
         let faults = Arc::clone(&self.faults);
-        let routes = self.pushes.routes(4 << 20, 4 << 20);
+        let routes = self.pushes.routes(4 << 20, 4 << 20).into_router();
         let routes = routes.layer(from_fn_with_state(faults, inject_faults));
         let options = self.options.clone();
         listener.serve(routes, options, self.listening.clone(), &self.listener);

@@ -55,7 +55,8 @@ impl Harness {
             Tenancy::default(),
             16 << 20,
             budget.clone(),
-        );
+        )
+        .into_router();
         let response = routes.oneshot(call.unwrap()).await.unwrap();
         if let Some(status) = Status::from_header_map(response.headers()) {
             return status;

@@ -203,7 +203,9 @@ impl Node {
             );
         }
         let authentication = NodeAuthentication::new(&NodeAuthenticationConfig::default());
-        let service = TowerToHyperService::new(push_record_routes(history.clone(), authentication));
+        let service = TowerToHyperService::new(
+            push_record_routes(history.clone(), authentication).into_router(),
+        );
         let accept = move |stream| {
             let connection = http2::Builder::new(tasks.clone())
                 .serve_connection(TokioIo::new(stream), service.clone());

@@ -352,7 +352,7 @@ impl Node {
     }
 
     fn listen(&self, process: &Process) {
-        let routes = process.pushes.routes(4 << 20, 4 << 20);
+        let routes = process.pushes.routes(4 << 20, 4 << 20).into_router();
         let routes = routes.layer(from_fn_with_state(self.clone(), inject_faults));
         let (connections, streams) = (process.connections.clone(), process.tasks.clone());
         let closing = process.closing.clone();

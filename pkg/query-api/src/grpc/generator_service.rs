@@ -1,13 +1,12 @@
 //! `tempopb.MetricsGenerator/{QueryRange, GetMetrics}`: how a querier of Tempo reads the spans of one
 //! generator. It asks all of them and merges their series.
 
-use axum::Router;
 use bytes::Bytes;
 use http::request::Parts;
 use model::TenantId;
 use proto::tempopb;
 use server::grpc::{call_routes, unary};
-use server::{Access, Route};
+use server::{Access, DeclaredRouter, Route};
 use tonic::Status;
 
 use super::super::TraceqlApi;
@@ -34,8 +33,9 @@ impl TraceqlApi {
     }
 
     /// Returns the methods for the internal listener of a generator.
-    pub fn generator_routes(self) -> Router {
-        call_routes(GENERATOR_QUERIES, MAX_REQUEST_BYTES, move |parts, body| {
+    pub fn generator_routes(self) -> DeclaredRouter {
+        let methods = Self::declared_generator_routes();
+        call_routes(methods, MAX_REQUEST_BYTES, move |parts, body| {
             let api = self.clone();
             async move { unary(body, |request| api.call_generator(&parts, request)).await }
         })

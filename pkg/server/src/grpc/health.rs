@@ -2,7 +2,6 @@
 
 use std::pin::Pin;
 
-use axum::Router;
 use axum::middleware::from_fn_with_state;
 use futures_util::Stream;
 use futures_util::stream::unfold;
@@ -14,7 +13,7 @@ use tonic_health::pb::health_server::{Health as HealthService, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::limit_messages;
-use crate::route_table::{Access, Route};
+use crate::{Access, DeclaredRouter, Route};
 
 /// The longest request message, in bytes. It has the name of a service.
 const MAX_MESSAGE_BYTES: usize = 1 << 10;
@@ -55,14 +54,14 @@ impl Health {
     }
 
     /// Returns the health service for a port with these gRPC services.
-    pub fn router(&self, services: &'static [&'static str]) -> Router {
+    pub fn router(&self, services: &'static [&'static str]) -> DeclaredRouter {
         let service = Service {
             health: self.clone(),
             services,
         };
         // Clients need no credentials here, and no memory budget covers these messages.
-        Router::new()
-            .route_service(PATH, HealthServer::new(service))
+        DeclaredRouter::default()
+            .service(Self::declared_route(), HealthServer::new(service))
             .route_layer(from_fn_with_state(MAX_MESSAGE_BYTES, limit_messages))
     }
 
@@ -161,7 +160,7 @@ mod tests {
     async fn client(health: &Health, tasks: &TaskGroup) -> HealthClient<Channel> {
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), "test").unwrap();
         let uri = format!("http://{}", listener.local_addr());
-        let router = health.router(&["a.Service"]);
+        let router = health.router(&["a.Service"]).into_router();
         let closing = health.closing.clone();
         listener.serve(router, ServeOptions::default(), closing, tasks);
         let channel = Channel::from_shared(uri).unwrap().connect().await;

@@ -30,10 +30,12 @@ async fn echo(_: Parts, body: MessageBody<Body>) -> Response<GrpcBody> {
 
 /// A real server with the method; a channel to it.
 async fn serve() -> (Channel, Shutdown) {
-    serve_router(call_routes(["/test.Echo/Call"], LIMIT, echo)).await
+    let method = Route::any("/test.Echo/Call", crate::Access::Public);
+    serve_router(call_routes([method], LIMIT, echo)).await
 }
 
-async fn serve_router(router: Router) -> (Channel, Shutdown) {
+async fn serve_router(router: DeclaredRouter) -> (Channel, Shutdown) {
+    let router = router.into_router();
     let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), "test").unwrap();
     let address = listener.local_addr();
     let shutdown = Shutdown::new();

@@ -27,8 +27,12 @@ async fn requests_wait_for_cpu_time_when_the_cpus_are_busy() {
         let distributor = &fixture.distributor;
         let health = Health::new(Shutdown::new());
         let router = match path {
-            EXPORT => distributor.grpc_router(&GrpcReceiverConfig::default(), &health),
-            _ => distributor.http_router(&HttpReceiverConfig::default()),
+            EXPORT => distributor
+                .grpc_router(&GrpcReceiverConfig::default(), &health)
+                .into_router(),
+            _ => distributor
+                .http_router(&HttpReceiverConfig::default())
+                .into_router(),
         };
         let send = || {
             let request = ::http::Request::post(path).header("content-type", content_type);

@@ -26,7 +26,10 @@ fn serve_grpc(fixture: &Fixture) -> Served {
         ..JaegerGrpcConfig::default()
     };
     let health = Health::new(Shutdown::new());
-    let router = fixture.distributor.jaeger_grpc_router(&config, &health);
+    let router = fixture
+        .distributor
+        .jaeger_grpc_router(&config, &health)
+        .into_router();
     Served::new(router, config.serve_options(None, None))
 }
 
@@ -125,7 +128,10 @@ async fn http_accepts_thrift_and_responds_with_a_status() {
     let fixture = Fixture::new(false);
     let _ = rustls::crypto::ring::default_provider().install_default();
     let config = ThriftHttpConfig::default();
-    let router = fixture.distributor.jaeger_http_router(&config);
+    let router = fixture
+        .distributor
+        .jaeger_http_router(&config)
+        .into_router();
     let served = Served::new(router, config.serve_options(None, None));
     let post = |path: &str, media_type: &'static str, body: &'static [u8]| {
         let url = format!("http://{}{path}", served.address);

@@ -264,7 +264,11 @@ async fn response_over_grpc_has_the_outcome_of_the_spans() {
                 .headers_mut()
                 .insert(NODE_TOKEN_HEADER, token.parse().unwrap());
         }
-        fixture.pushes.routes(1 << 20, 1 << 20).oneshot(request)
+        fixture
+            .pushes
+            .routes(1 << 20, 1 << 20)
+            .into_router()
+            .oneshot(request)
     };
     for (token, code) in [(None, "16"), (Some("the-token-of-another-one"), "7")] {
         let response = call(token).await.unwrap();

@@ -104,7 +104,11 @@ async fn only_applied_pushes_wait_for_the_announcement_and_not_until_they_expire
     ] {
         for path in [NODE_PUSH, NODE_PUSH_ALL] {
             let request = grpc_request(path, &metadata, message.clone());
-            let call = fixture.pushes.routes(1 << 20, 1 << 20).oneshot(request);
+            let call = fixture
+                .pushes
+                .routes(1 << 20, 1 << 20)
+                .into_router()
+                .oneshot(request);
             let response = timeout(within, call).await;
             assert_eq!(response.is_ok(), responds, "{name}: {path}");
         }
