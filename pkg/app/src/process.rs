@@ -11,6 +11,7 @@ use std::sync::Arc;
 use block_storage::BlockStorage;
 use deletion::TenantDeletionService;
 use document_store::config::StoreConfig;
+use node::cluster::PeerOverrides;
 use node::readiness::{Readiness, Stage};
 
 use self::data_dir::DataDir;
@@ -28,6 +29,8 @@ pub(crate) struct Process {
     /// `None` without object storage for recent spans.
     pub(crate) block_storage: Option<Arc<BlockStorage>>,
     pub(crate) tenant_deletion: TenantDeletionService,
+    /// `None` unless this is a node of a cluster that could not read the store at its start.
+    pub(crate) peer_overrides: Option<Box<PeerOverrides>>,
     pub(crate) groups: ShutdownGroups,
     pub(crate) limits: StopLimits,
     /// Path of the data directory.
@@ -54,6 +57,10 @@ impl Process {
         if let Some(cluster) = self.mode.cluster() {
             self.readiness.until_no_fault().await;
             cluster.accept_spans(&self.readiness).await;
+        }
+        // Nodes that start together could not respond to each other earlier.
+        if let Some(peers) = &self.peer_overrides {
+            peers.catch_up().await;
         }
         self.readiness.enter(Stage::Running);
     }

@@ -11,7 +11,7 @@ mod querier_role;
 mod serving;
 
 use deletion::TenantDeletionService;
-use node::cluster::{EdgeRebalancer, HomeCalls};
+use node::cluster::{EdgeRebalancer, HomeCalls, PeerOverrides};
 use node::readiness::{Readiness, Stage};
 use overrides::{Overrides, Processor};
 use server::grpc::Health;
@@ -52,6 +52,9 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
     let listeners = open_listeners(config, &tcp, &udp);
 
     let common = Common::start(config, loaded.overrides, &metrics, &listeners, &groups).await?;
+    // No request is served before this, so that a token that other nodes know to be revoked is rejected here, too.
+    let (cluster, layers) = (common.cluster.as_ref(), &common.stored_layers);
+    let peer_overrides = PeerOverrides::start(cluster, layers, &common.background).await;
     let components = Components::start(&common)?;
     let span_store = span_store_in_use(config, &common.overrides);
     let open_access = loaded.open_access.as_ref();
@@ -80,6 +83,7 @@ async fn start_all(loaded: Loaded) -> Result<Process, StartError> {
         listeners,
         block_storage: components.block_storage,
         tenant_deletion,
+        peer_overrides,
         groups,
         limits,
         span_store,
@@ -97,9 +101,18 @@ fn begin_joining(
     readiness: &Readiness,
 ) -> Mode<ClusterTasks> {
     if let Some(cluster) = mode.cluster() {
+        let distributor = common.metrics.distributor.clone();
+        let authentication = common.authentication.clone();
+        let with_requests = move || {
+            let senders = distributor.rejected_spans().into_iter();
+            let of_tokens = authentication
+                .iter()
+                .flat_map(|it| http_api::accounts::token_use::tenants_to_report(it, None));
+            senders.map(|(tenant, _)| tenant).chain(of_tokens).collect()
+        };
         cluster.directory.keep_announcing(
             mode.generator_role().cloned(),
-            common.metrics.distributor.clone(),
+            with_requests,
             &common.background,
         );
     }

@@ -11,15 +11,14 @@ pub(crate) mod compression;
 
 use std::sync::Arc;
 
-use axum::Router;
 use bytes::Bytes;
 use http::request::Parts;
 use model::TenantId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use server::NodeAuthentication;
 use server::authentication::PeerIdentity;
 use server::grpc::{call_routes, unary};
+use server::{Access, DeclaredRouter, NodeAuthentication, Route};
 use strum::{IntoStaticStr, VariantArray};
 use tonic::Status;
 
@@ -57,6 +56,8 @@ pub enum NodeMethod {
     Kafka,
     /// Returns this node's log level, and can change it for a limited time.
     LogLevel,
+    /// Returns this node's copy of accounts and stored settings, in pages.
+    StoredOverrides,
 }
 
 impl NodeMethod {
@@ -74,18 +75,23 @@ impl NodeMethod {
     }
 }
 
-/// Returns gRPC methods as routes for the internal listener. They authenticate nodes themselves, so
-/// they are declared with [`server::Access::Node`].
+/// Declares a route for other nodes. Its handler must [`authenticate`] them.
+pub(crate) fn node_route(path: &str) -> Route {
+    Route::any(path, Access::Node)
+}
+
+/// Returns gRPC methods as routes for the internal listener. They authenticate nodes themselves.
 pub fn routes_for_nodes<F>(
     paths: impl IntoIterator<Item = &'static str>,
     max_message_bytes: usize,
     authentication: NodeAuthentication,
     handle: impl FnOnce(Parts, Bytes) -> F + Clone + Send + Sync + 'static,
-) -> Router
+) -> DeclaredRouter
 where
     F: Future<Output = Result<Bytes, Status>> + Send + 'static,
 {
-    call_routes(paths, max_message_bytes, move |parts, body| {
+    let methods = paths.into_iter().map(node_route);
+    call_routes(methods, max_message_bytes, move |parts, body| {
         // Checked before the body is read, so that unauthenticated requests cost little.
         let (admitted, handle) = (authenticate(&authentication, &parts), handle.clone());
         async move {
@@ -169,6 +175,7 @@ mod tests {
             "Attention",
             "Kafka",
             "LogLevel",
+            "StoredOverrides",
         ];
         let paths: Vec<_> = NodeMethod::VARIANTS.iter().map(|it| it.path()).collect();
         assert_eq!(paths, names.map(|name| format!("/spanmill.v1.Node/{name}")));

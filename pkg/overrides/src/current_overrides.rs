@@ -130,6 +130,7 @@ impl Overrides {
         let mut lock = self.0.change.lock();
         let mut snapshot = Snapshot::clone(&self.0.snapshot.load());
         change(&mut snapshot);
+        snapshot.count_invalid_documents(&self.0.snapshot.load());
         let snapshot = Arc::new(snapshot);
         // Freeing the layers of a large file takes time, so it happens after the lock is released.
         let before = self.0.snapshot.swap(Arc::clone(&snapshot));

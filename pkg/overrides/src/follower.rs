@@ -6,14 +6,16 @@
 
 // Long file: writes, fetches and polls of a document are ordered by one sequence of numbers.
 
+pub(crate) mod change_feed;
 pub(crate) mod change_notice;
+pub(crate) mod local_copy;
 pub(crate) mod metrics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use document_store::{PutError, Store, StoreError, Stored, Version, blocking, hedged};
@@ -22,12 +24,13 @@ use futures_util::stream::{self, FuturesUnordered};
 use model::TenantId;
 use parking_lot::Mutex;
 use settings::{Problem, Problems};
-use telemetry::gauge_value;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use self::change_feed::ChangeFeed;
 use self::change_notice::ChangeNotice;
+use self::local_copy::{LocalCopy, LostChanges};
 use self::metrics::UserConfigurableMetrics;
 
 /// The released name of this module in logs and their filters.
@@ -60,6 +63,16 @@ pub(crate) trait StoredLayer: Send + Sync + 'static {
     /// Parses stored bytes; `None` if the settings were deleted.
     fn parse(bytes: &[u8]) -> Result<Option<Self::Document>, Problems>;
 
+    /// Returns the part of valid stored bytes that a copy needs. It parses to the same settings.
+    fn abridge(bytes: &[u8]) -> String {
+        String::from_utf8_lossy(bytes).into_owned()
+    }
+
+    /// Returns the documents in a local copy of format 1.
+    fn split_first_format(_bytes: &[u8]) -> Result<Vec<(TenantId, String)>, Problems> {
+        Ok(Vec::new())
+    }
+
     /// Replaces the settings of some tenants.
     fn apply(&self, documents: Vec<(TenantId, Option<Self::Document>)>);
 
@@ -73,6 +86,19 @@ pub(crate) trait StoredLayer: Send + Sync + 'static {
     fn outlasts_empty_store(&self, _tenant: &TenantId) -> bool {
         false
     }
+
+    /// Returns whether the store must have records of the operator, even if it has no document of this layer.
+    fn expects_records(&self) -> bool {
+        false
+    }
+
+    /// Returns the changes that the store has lost, for the local copy.
+    fn lost_changes(&self) -> LostChanges {
+        LostChanges::new()
+    }
+
+    /// Takes the lost changes from the local copy, after its documents.
+    fn restore_lost_changes(&self, _changes: LostChanges) {}
 }
 
 /// Reads and writes the documents of a layer, and applies them.
@@ -81,7 +107,9 @@ pub(crate) struct Follower<L> {
     pub(crate) layer: L,
     pub(crate) metrics: UserConfigurableMetrics,
     pub(crate) store: Store,
-    known: Mutex<BTreeMap<TenantId, KnownDocument>>,
+    copy: LocalCopy,
+    known: Mutex<Known>,
+    has_polled: AtomicBool,
     /// Numbers the requests to the store, so that a slow one cannot replace the result of a later one.
     sequence: AtomicU64,
     notice: Mutex<ChangeNotice>,
@@ -89,6 +117,13 @@ pub(crate) struct Follower<L> {
     outdated: Mutex<BTreeSet<TenantId>>,
     fetch_wanted: Notify,
     poll_wanted: Notify,
+}
+
+/// The documents that this process knows.
+#[derive(Debug, Default)]
+struct Known {
+    documents: BTreeMap<TenantId, KnownDocument>,
+    feed: ChangeFeed,
 }
 
 /// A tenant's stored settings, as this process last saw them.
@@ -99,37 +134,39 @@ struct KnownDocument {
     /// The version in force, if there is one.
     version: Option<Version>,
     is_invalid: bool,
-    /// Sequence number of the request that they come from.
+    /// Sequence number of the request that they come from; 0 for a copy.
     sequence: u64,
 }
 
-/// A document that was fetched or written.
+/// A document that was fetched, written or copied.
 pub(crate) struct Update<D> {
     tenant: TenantId,
     tag: Option<String>,
     sequence: u64,
+    seen_ms: i64,
     content: Content<D>,
+    /// The abridged object; `None` if there is no valid one.
+    text: Option<String>,
 }
 
 /// Parsed settings with their version; `None` if they were deleted.
 type Content<D> = Result<Option<(D, Version)>, Problems>;
 
 impl<L: StoredLayer> Follower<L> {
-    /// Creates a follower. The layer already has settings of the tenants `restored`.
+    /// Creates a follower.
     pub(crate) fn new(
         layer: L,
         store: Store,
         metrics: UserConfigurableMetrics,
-        restored: Vec<TenantId>,
+        copy: LocalCopy,
     ) -> Arc<Self> {
-        let known = restored
-            .into_iter()
-            .map(|tenant| (tenant, KnownDocument::default()));
         Arc::new(Self {
             layer,
             metrics,
             store,
-            known: Mutex::new(known.collect()),
+            copy,
+            known: Mutex::default(),
+            has_polled: AtomicBool::new(false),
             sequence: AtomicU64::new(1),
             notice: Mutex::default(),
             outdated: Mutex::default(),
@@ -140,12 +177,17 @@ impl<L: StoredLayer> Follower<L> {
 
     /// Returns the version of a tenant's settings in force.
     pub(crate) fn version(&self, tenant: &TenantId) -> Option<Version> {
-        self.known.lock().get(tenant)?.version.clone()
+        self.known.lock().documents.get(tenant)?.version.clone()
     }
 
     /// Returns the number of tenants with stored settings.
     pub(crate) fn tenants(&self) -> usize {
-        self.known.lock().len()
+        self.known.lock().documents.len()
+    }
+
+    /// Returns whether a poll has succeeded since the start.
+    pub(crate) fn has_polled(&self) -> bool {
+        self.has_polled.load(Ordering::Relaxed)
     }
 
     /// Returns the latest changes by this process.
@@ -208,7 +250,7 @@ impl<L: StoredLayer> Follower<L> {
     /// Fails if the store has lost all documents. After a write, polls would take that one for the whole store.
     async fn reject_empty_store(&self) -> Result<(), StoreError> {
         let outlasts = |tenant: &&TenantId| self.layer.outlasts_empty_store(tenant);
-        let expected = self.known.lock().keys().find(outlasts).cloned();
+        let expected = self.known.lock().documents.keys().find(outlasts).cloned();
         // A listing is costly, so one document is tried first.
         if let Some(expected) = expected
             && matches!(self.store.get(&expected).await, Ok(None))
@@ -235,12 +277,14 @@ impl<L: StoredLayer> Follower<L> {
             return written;
         }
         // The change applies even if the store fails from now on.
-        if let Ok(content) = Self::parse(bytes).await {
+        if let Ok((content, text)) = Self::parse(bytes).await {
             let update = Update {
                 tenant: tenant.clone(),
                 tag: None,
                 sequence,
+                seen_ms: self.copy.clock.corrected_millis(),
                 content,
+                text,
             };
             self.apply(vec![update]).await;
         }
@@ -254,11 +298,19 @@ impl<L: StoredLayer> Follower<L> {
         Ok(())
     }
 
-    async fn parse(bytes: bytes::Bytes) -> Result<Content<L::Document>, StoreError> {
+    async fn parse(
+        bytes: bytes::Bytes,
+    ) -> Result<(Content<L::Document>, Option<String>), StoreError> {
         blocking(move || {
-            Ok(L::parse(&bytes).map(|document| document.map(|it| (it, Version::of(&bytes)))))
+            let content = Self::content_of(&bytes);
+            let text = content.is_ok().then(|| L::abridge(&bytes));
+            Ok((content, text))
         })
         .await
+    }
+
+    fn content_of(bytes: &[u8]) -> Content<L::Document> {
+        Ok(L::parse(bytes)?.map(|it| (it, Version::of(bytes))))
     }
 
     /// Reads all stored settings once, unless the store makes no progress for too long.
@@ -267,8 +319,9 @@ impl<L: StoredLayer> Follower<L> {
         let fetched = || {
             self.known
                 .lock()
+                .documents
                 .values()
-                .filter(|known| known.tag.is_some())
+                .filter(|known| known.sequence > 0)
                 .count()
         };
         let mut progress = 0;
@@ -356,11 +409,26 @@ impl<L: StoredLayer> Follower<L> {
     pub(crate) async fn poll(self: &Arc<Self>) -> Result<(), StoreError> {
         self.metrics.lists.inc();
         let sequence = self.next_sequence();
-        let listed = self.store.list().await;
+        let listed = Box::pin(self.list()).await;
         let listed = listed.inspect_err(|_| _ = self.metrics.list_failures.inc())?;
         let follower = Arc::clone(self);
         let compare = move || follower.compare_listing(listed.into_iter().collect(), sequence);
-        self.fetch_and_apply(blocking(compare).await?).await
+        self.fetch_and_apply(blocking(compare).await?).await?;
+        self.has_polled.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn list(&self) -> Result<Vec<(TenantId, String)>, StoreError> {
+        let listed = self.store.list().await?;
+        // The last document may have been removed on purpose. If the records are gone too, the store is not mounted.
+        if listed.is_empty()
+            && self.tenants() > 0
+            && self.layer.expects_records()
+            && self.store.of_records().list().await?.is_empty()
+        {
+            return Err(StoreError::Empty);
+        }
+        Ok(listed)
     }
 
     /// Removes the settings of tenants that are no longer in the store. Returns the tenants with a new tag.
@@ -369,7 +437,10 @@ impl<L: StoredLayer> Follower<L> {
         listed: BTreeMap<TenantId, String>,
         sequence: u64,
     ) -> Result<Vec<(TenantId, Option<String>)>, StoreError> {
-        let mut known = self.known.lock();
+        let Known {
+            documents: known,
+            feed,
+        } = &mut *self.known.lock();
         let outlasts = |(tenant, seen): (&TenantId, &KnownDocument)| {
             seen.sequence < sequence && self.layer.outlasts_empty_store(tenant)
         };
@@ -382,8 +453,9 @@ impl<L: StoredLayer> Follower<L> {
             // A document that was written or fetched after the listing began can be missing in it.
             let stays = listed.contains_key(tenant) || seen.sequence > sequence;
             if !stays {
-                // Settings from the local copy have no version, and the sequence number 0.
-                count += usize::from(seen.version.is_some() || seen.sequence == 0);
+                count += usize::from(seen.version.is_some());
+                self.add_to_gauges(seen, -1);
+                feed.erase(tenant);
                 self.layer.disappear(tenant);
                 gone.push((tenant.clone(), None));
             }
@@ -397,7 +469,7 @@ impl<L: StoredLayer> Follower<L> {
                 L::NAME
             );
         }
-        self.apply_to_layer(gone, &known);
+        self.layer.apply(gone);
         let tagged = listed.into_iter().map(|(tenant, tag)| (tenant, Some(tag)));
         Ok(tagged
             .filter(|(tenant, tag)| known.get(tenant).is_none_or(|seen| seen.tag != *tag))
@@ -433,14 +505,14 @@ impl<L: StoredLayer> Follower<L> {
         tag: Option<String>,
     ) -> Result<Update<L::Document>, StoreError> {
         let sequence = self.next_sequence();
-        let content = match self.get(&tenant).await {
+        let (content, text) = match self.get(&tenant).await {
             // Only a poll can tell a removed document from an empty store.
             Ok(None) if self.layer.outlasts_empty_store(&tenant) => return Err(StoreError::Empty),
-            Ok(None) => Ok(None),
+            Ok(None) => (Ok(None), None),
             Ok(Some(stored)) => Self::parse(stored.bytes).await?,
             // A retry would not help.
             Err(error @ StoreError::TooLong { .. }) => {
-                Err(Problem::new("", error.to_string()).into())
+                (Err(Problem::new("", error.to_string()).into()), None)
             }
             Err(error) => return Err(error),
         };
@@ -448,7 +520,9 @@ impl<L: StoredLayer> Follower<L> {
             tenant,
             tag,
             sequence,
+            seen_ms: self.copy.clock.corrected_millis(),
             content,
+            text,
         })
     }
 
@@ -456,22 +530,32 @@ impl<L: StoredLayer> Follower<L> {
     pub(super) async fn apply(self: &Arc<Self>, updates: Vec<Update<L::Document>>) {
         let follower = Arc::clone(self);
         // This fails only after a panic, which is logged.
-        let _ = spawn_blocking(move || follower.apply_blocking(updates)).await;
+        let _ = spawn_blocking(move || follower.apply_locked(&mut follower.known.lock(), updates))
+            .await;
     }
 
-    fn apply_blocking(&self, updates: Vec<Update<L::Document>>) {
-        let mut known = self.known.lock();
+    fn apply_locked(&self, known: &mut Known, updates: Vec<Update<L::Document>>) {
         let mut documents = Vec::new();
         for update in updates {
-            let seen = known.entry(update.tenant.clone()).or_default();
+            let seen = known.documents.entry(update.tenant.clone()).or_default();
             if seen.sequence > update.sequence {
                 continue;
             }
+            self.add_to_gauges(seen, -1);
             (seen.tag, seen.sequence) = (update.tag, update.sequence);
             seen.is_invalid = update.content.is_err();
             match update.content {
                 Ok(content) => {
                     let (document, version) = content.unzip();
+                    if update.text.is_none() || (seen.version.is_some() && version.is_none()) {
+                        known.feed.erase(&update.tenant);
+                    }
+                    // The object that a deletion leaves is copied, too. It tells other nodes about the deletion.
+                    if let Some(text) = update.text {
+                        known
+                            .feed
+                            .set(&update.tenant, text, seen.tag.clone(), update.seen_ms);
+                    }
                     seen.version = version;
                     documents.push((update.tenant, document));
                 }
@@ -486,29 +570,19 @@ impl<L: StoredLayer> Follower<L> {
                     );
                 }
             }
+            self.add_to_gauges(seen, 1);
         }
         // Still under the lock, so that the layer gets a tenant's documents in the order of their sequence numbers.
-        self.apply_to_layer(documents, &known);
+        self.layer.apply(documents);
     }
 
-    /// Replaces the settings of some tenants, and updates the gauges.
-    fn apply_to_layer(
-        &self,
-        documents: Vec<(TenantId, Option<L::Document>)>,
-        known: &BTreeMap<TenantId, KnownDocument>,
-    ) {
-        if !documents.is_empty() {
-            self.layer.apply(documents);
+    fn add_to_gauges(&self, seen: &KnownDocument, amount: i64) {
+        if seen.version.is_some() {
+            self.metrics.documents.inc_by(amount);
         }
-        let count = |matches: fn(&KnownDocument) -> bool| {
-            gauge_value(known.values().filter(|seen| matches(seen)).count())
-        };
-        self.metrics
-            .documents
-            .set(count(|seen| seen.version.is_some()));
-        self.metrics
-            .refused_documents
-            .set(count(|seen| seen.is_invalid));
+        if seen.is_invalid {
+            self.metrics.refused_documents.inc_by(amount);
+        }
     }
 
     fn next_sequence(&self) -> u64 {

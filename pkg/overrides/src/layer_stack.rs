@@ -1,5 +1,7 @@
 //! All layers of all tenants, and their order.
 
+pub(crate) mod tenant_map;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -8,6 +10,7 @@ use model::TenantId;
 use serde::Serialize;
 use settings::{Entry, Node};
 
+use self::tenant_map::TenantMap;
 use crate::layer::Layer;
 use crate::operator_layer::OperatorLayer;
 
@@ -59,10 +62,10 @@ pub(crate) struct LayerStack {
     pub(crate) defaults: Option<Arc<Layer>>,
     pub(crate) all_tenants: Option<Arc<Layer>>,
     pub(crate) plans: Plans,
-    pub(crate) by_tenant: BTreeMap<TenantId, Arc<Layer>>,
-    pub(crate) by_operator: BTreeMap<TenantId, Arc<OperatorLayer>>,
+    pub(crate) by_tenant: Arc<BTreeMap<TenantId, Arc<Layer>>>,
+    pub(crate) by_operator: TenantMap<OperatorLayer>,
     /// Settings that tenants made through the API.
-    pub(crate) by_api: BTreeMap<TenantId, Arc<Layer>>,
+    pub(crate) by_api: TenantMap<Layer>,
 }
 
 impl LayerStack {
@@ -142,17 +145,16 @@ impl LayerStack {
 
     /// Returns the stack without the layers of other tenants.
     pub(crate) fn of_tenant(&self, tenant: &TenantId) -> Self {
-        fn only<T: Clone>(all: &BTreeMap<TenantId, T>, tenant: &TenantId) -> BTreeMap<TenantId, T> {
-            BTreeMap::from_iter(all.get(tenant).map(|layer| (tenant.clone(), layer.clone())))
-        }
+        let entry = self.by_tenant.get(tenant);
+        let entry = entry.map(|layer| (tenant.clone(), Arc::clone(layer)));
         Self {
             process: self.process.clone(),
             defaults: self.defaults.clone(),
             all_tenants: self.all_tenants.clone(),
             plans: self.plans.clone(),
-            by_tenant: only(&self.by_tenant, tenant),
-            by_operator: only(&self.by_operator, tenant),
-            by_api: only(&self.by_api, tenant),
+            by_tenant: Arc::new(BTreeMap::from_iter(entry)),
+            by_operator: self.by_operator.only(tenant),
+            by_api: self.by_api.only(tenant),
         }
     }
 }

@@ -44,9 +44,8 @@ impl OverridesMetrics {
 
     pub(crate) fn update(&self, snapshot: &Snapshot) {
         let rejections = &snapshot.rejections;
-        let stored = snapshot.layers.by_operator.keys();
-        let invalid = stored.filter(|tenant| !snapshot.operator_problems(tenant).is_empty());
-        let refused = rejections.tenants.len() + rejections.plans.len() + invalid.count();
+        let refused =
+            rejections.tenants.len() + rejections.plans.len() + snapshot.invalid_documents;
         let has_problems = refused > 0 || rejections.result() != ReloadResult::Applied;
         self.reload_failed.set(i64::from(has_problems));
         self.tenants

@@ -5,7 +5,6 @@ pub(crate) mod applied_layer;
 
 use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::overrides::ChangedLayer;
 use document_store::config::UserConfigurableConfig;
@@ -17,19 +16,17 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use self::account_notice::AccountNotice;
-use self::applied_layer::AppliedLayer;
+use self::applied_layer::{AppliedLayer, COPY_FILE};
 use super::record::{Entry, Record, parse};
 use crate::attribution::{Action, Attribution};
 use crate::dependencies::StoredLayersDependencies;
 use crate::follower::Follower;
+use crate::follower::local_copy::{LocalCopy, SAVE_INTERVAL};
 use crate::record::timed_settings::TimedSettings;
 use crate::user_document::UserDocument;
 
 /// The released name of this module in logs and their filters.
 const LOG_TARGET: &str = "spanmill_overrides::operator_overrides::record_store";
-
-/// The interval at which changes expire and the local copy is updated.
-const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The records in the store. Clones share them and are cheap.
 #[derive(Clone, Debug)]
@@ -61,15 +58,10 @@ impl RecordStore {
         dependencies: StoredLayersDependencies<'_>,
     ) -> Result<Self, StoreError> {
         let layer = AppliedLayer::new(dependencies);
-        let (restored, layer) = blocking(move || Ok((layer.restore(), layer))).await?;
-        let has_copy = restored.is_some();
+        let copy = LocalCopy::new(dependencies.storage.join(COPY_FILE), layer.clock.clone());
         let metrics = dependencies.metrics.user_configurable.only_counters();
-        let follower = Follower::new(
-            layer,
-            store.of_records(),
-            metrics,
-            restored.unwrap_or_default(),
-        );
+        let follower = Follower::new(layer, store.of_records(), metrics, copy);
+        let (has_copy, follower) = blocking(move || Ok((follower.restore(), follower))).await?;
         // Read before the poll, which then has all changes that it names. A poll that fails is repeated.
         let notice = Arc::new(AccountNotice::new(store));
         let seen = Box::pin(notice.current()).await;
@@ -97,10 +89,7 @@ impl RecordStore {
         );
         dependencies.tasks.spawn("operator-overrides", async move {
             let maintain_until_shutdown = async {
-                while timeout(MAINTENANCE_INTERVAL, shutdown.requested())
-                    .await
-                    .is_err()
-                {
+                while timeout(SAVE_INTERVAL, shutdown.requested()).await.is_err() {
                     running.maintain().await;
                 }
             };
@@ -118,7 +107,7 @@ impl RecordStore {
         // This fails only after a panic, which is logged.
         let _ = spawn_blocking(move || {
             follower.layer.expire();
-            follower.layer.save();
+            follower.save();
             follower.layer.accounts.watermarks.lock().log_new();
         })
         .await;

@@ -5,7 +5,7 @@ mod inherited_headers;
 mod rejected_settings;
 pub(crate) mod setting_warnings;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::TenantId;
@@ -18,6 +18,7 @@ use tenant_config::overrides_document::{OverridesDocument, to_public_json};
 use self::setting_warnings::Warnings;
 use crate::layer::{self, Layer, unknown_forwarders};
 use crate::layer_sources::OverridesSources;
+use crate::layer_stack::tenant_map::TenantMap;
 use crate::layer_stack::{LayerName, LayerStack, NamedLayer};
 use crate::reload_status::{Rejections, Reload};
 use crate::runtime_file::RuntimeFile;
@@ -26,11 +27,11 @@ use crate::runtime_file::RuntimeFile;
 /// a stored document that this node has not read yet may select them.
 const MAX_REMOVED_PLANS: usize = 20;
 
-/// The settings of all tenants at one point in time.
+/// The settings of all tenants at one point in time. Each change clones it, so clones share the large maps.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     /// Settings of tenants with a layer of their own.
-    pub(crate) tenants: HashMap<TenantId, Arc<TenantConfig>>,
+    pub(crate) tenants: TenantMap<TenantConfig>,
     /// Settings of all other tenants.
     pub(crate) default: Arc<TenantConfig>,
     /// The layers that the settings were merged from.
@@ -44,6 +45,8 @@ pub(crate) struct Snapshot {
     pub(crate) rejections: Arc<Rejections>,
     /// The problems of tenants' own stored settings.
     pub(crate) own_problems: BTreeMap<TenantId, Arc<Problems>>,
+    /// The number of tenants with [`Snapshot::operator_problems`].
+    pub(crate) invalid_documents: usize,
     /// `None` without a runtime file, and until this process has read it.
     pub(crate) reload: Option<Reload>,
     /// Tenants whose entry has been invalid since the process started, and whose destinations were not
@@ -94,7 +97,7 @@ impl Snapshot {
                 defaults: Some(Arc::clone(&sources.defaults)),
                 all_tenants: file.all_tenants,
                 plans: file.plans,
-                by_tenant: file.tenants,
+                by_tenant: Arc::new(file.tenants),
                 by_operator: old.by_operator.clone(),
                 by_api: old.by_api.clone(),
             },
@@ -231,7 +234,7 @@ impl Snapshot {
         Self {
             layers: self.layers.of_tenant(tenant),
             default: Arc::clone(&self.default),
-            tenants: HashMap::from([(tenant.clone(), Arc::clone(self.for_tenant(tenant)))]),
+            tenants: TenantMap::from_iter([(tenant.clone(), Arc::clone(self.for_tenant(tenant)))]),
             found_warnings: Arc::new(self.found_warnings.without_tenants()),
             rejections: Arc::clone(&self.rejections),
             unknown_destinations: BTreeSet::from_iter(
@@ -276,17 +279,17 @@ impl Snapshot {
     /// Reuses the old `Arc` for each tenant whose settings are the same, so that code that compares
     /// pointers sees no change.
     pub(crate) fn reuse_unchanged(&mut self, old: &Self) {
-        let keep = |new: &mut Arc<TenantConfig>, old: &Arc<TenantConfig>| {
-            if !Arc::ptr_eq(new, old) && new == old {
-                *new = Arc::clone(old);
+        if self.default == old.default {
+            self.default = Arc::clone(&old.default);
+        }
+        for (tenant, config) in self.tenants.clone().iter() {
+            let old = old.for_tenant(tenant);
+            if !Arc::ptr_eq(config, old) && config == old {
+                self.tenants.insert(tenant.clone(), Arc::clone(old));
             }
-        };
-        keep(&mut self.default, &old.default);
-        for (tenant, config) in &mut self.tenants {
-            keep(config, old.for_tenant(tenant));
         }
         // A tenant whose entry is gone would get the pointer of the defaults, even if its settings are the same.
-        for (tenant, config) in &old.tenants {
+        for (tenant, config) in old.tenants.iter() {
             if !self.tenants.contains_key(tenant) && *config == self.default {
                 self.tenants.insert(tenant.clone(), Arc::clone(config));
             }
@@ -296,7 +299,8 @@ impl Snapshot {
     /// Returns all settings in force. The same settings may appear several times.
     pub(crate) fn configs(&self) -> impl Iterator<Item = &TenantConfig> {
         self.tenants
-            .values()
+            .iter()
+            .map(|(_, config)| config)
             .chain([&self.default])
             .map(AsRef::as_ref)
     }

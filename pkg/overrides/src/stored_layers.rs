@@ -1,5 +1,7 @@
 //! Starts the two layers of overrides that are in the store: the operator's and the tenants' own.
 
+pub(crate) mod peer_copies;
+
 use std::sync::Arc;
 
 use document_store::{IfMatch, Store, StoreError};
@@ -16,7 +18,7 @@ use crate::record_store::RecordStore;
 use crate::store_identity::StoreIdentity;
 use crate::tombstones::TombstoneStore;
 use crate::usage_store::UsageStore;
-use crate::user_configurable::{Change, UserOverrides};
+use crate::user_configurable::{COPY_FILE, Change, UserOverrides};
 
 /// The layers that APIs change. Clones share them and are cheap.
 #[derive(Clone, Debug, Default)]
@@ -62,6 +64,10 @@ impl StoredLayers {
         dependencies: StoredLayersDependencies<'_>,
     ) -> Result<Self, StoreError> {
         let mut layers = Self::default();
+        if !config.user_configurable_overrides.enabled {
+            // No deletion of a tenant would reach this file any more. The directory may be read-only.
+            let _ = std::fs::remove_file(dependencies.storage.join(COPY_FILE));
+        }
         if !config.uses_store() {
             return Ok(layers);
         }

@@ -14,11 +14,15 @@ use model::TenantId;
 use serde_json::Value;
 use settings::Problems;
 use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
+use crate::accounts::applied_accounts::Accounts;
 use crate::attribution::Attribution;
 use crate::current_overrides::Overrides;
 use crate::dependencies::StoredLayersDependencies;
 use crate::error::UserOverridesError;
+use crate::follower::local_copy::{LocalCopy, SAVE_INTERVAL};
 use crate::follower::{Follower, StoredLayer};
 use crate::key_paths::keys;
 use crate::layer::Layer;
@@ -28,6 +32,9 @@ use crate::snapshot::explanation::ExplainedSetting;
 use crate::snapshot::setting_warnings::SettingWarning;
 use crate::user_document::{ChangedSetting, UserDocument, allow_list};
 use crate::write_locks::WriteLocks;
+
+/// The name of the local copy in the data directory.
+pub(crate) const COPY_FILE: &str = "own-overrides.json";
 
 /// The settings that tenants change themselves. Clones share them and are cheap.
 #[derive(Clone, Debug)]
@@ -48,7 +55,11 @@ struct Inner {
 
 /// The layer of tenants' own settings.
 #[derive(Debug)]
-pub(crate) struct OwnLayer(Overrides);
+pub(crate) struct OwnLayer {
+    overrides: Overrides,
+    /// `None` if the operator's API is off.
+    accounts: Option<Arc<Accounts>>,
+}
 
 /// A change of a tenant's settings.
 #[derive(Clone, Debug)]
@@ -95,7 +106,7 @@ struct ValidChange {
 impl UserOverrides {
     /// Reads all stored settings, applies them, and polls for changes every `poll_interval` until
     /// shutdown. If the store does not respond, the start is delayed by some seconds and logs a
-    /// warning; the settings apply once the store responds.
+    /// warning; the local copy applies until it responds.
     ///
     /// If canceled, nothing is left running.
     pub(crate) async fn start(
@@ -109,19 +120,27 @@ impl UserOverrides {
             metrics,
             tasks,
             shutdown,
-            ..
+            storage,
+            clock,
         } = dependencies;
         let follower = Follower::new(
-            OwnLayer(overrides.clone()),
+            OwnLayer {
+                overrides: overrides.clone(),
+                accounts: history
+                    .as_ref()
+                    .map(|it| Arc::clone(&it.follower.layer.accounts)),
+            },
             store,
             metrics.user_configurable.clone(),
-            Vec::new(),
+            LocalCopy::new(storage.join(COPY_FILE), clock.clone()),
         );
+        let restoring = Arc::clone(&follower);
+        // This fails only after a panic, which is logged.
+        let _ = spawn_blocking(move || restoring.restore()).await;
         if let Err(error) = follower.poll_at_start().await {
             tracing::warn!(
                 error = &error as &dyn Error,
-                "cannot read the settings of tenants from the store; the operator's settings apply until \
-                 it responds"
+                "cannot read the settings of tenants from the store; this node's copy applies until it responds"
             );
         }
         let (polling, interval, shutdown) = (
@@ -130,9 +149,19 @@ impl UserOverrides {
             shutdown.clone(),
         );
         tasks.spawn("overrides-poll", async move {
+            let save_until_shutdown = async {
+                let mut is_running = true;
+                while is_running {
+                    is_running = timeout(SAVE_INTERVAL, shutdown.requested()).await.is_err();
+                    let saving = Arc::clone(&polling);
+                    // No start depends on this copy, so an empty one needs no file.
+                    let _ =
+                        spawn_blocking(move || saving.has_changes().then(|| saving.save())).await;
+                }
+            };
             tokio::select! {
                 () = polling.run(interval) => {}
-                () = shutdown.requested() => {}
+                () = save_until_shutdown => {}
             }
         });
         Self(Arc::new(Inner {
@@ -261,6 +290,23 @@ impl UserOverrides {
         Err(UserOverridesError::Contended {
             attempts: PATCH_ATTEMPTS,
         })
+    }
+
+    /// Returns the settings after a change and their difference, without making it. The caller must be a job. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::change`].
+    pub async fn check(
+        &self,
+        tenant: &TenantId,
+        change: &Change,
+        if_match: Option<&IfMatch>,
+        with_conflicts: bool,
+    ) -> Result<(UserDocument, Vec<ChangedSetting>), UserOverridesError> {
+        let valid = self.validate(tenant, change, if_match, with_conflicts);
+        let ValidChange { new, changes, .. } = valid.await?;
+        Ok((new.unwrap_or_else(UserDocument::empty), changes))
     }
 
     /// Checks a change against the stored settings.
@@ -406,11 +452,15 @@ impl StoredLayer for OwnLayer {
         let layers = documents
             .into_iter()
             .map(|(tenant, layer)| (tenant, layer.map(Arc::new)));
-        self.0.set_api_layers(layers.collect());
+        self.overrides.set_api_layers(layers.collect());
     }
 
     fn reject(&self, tenant: &TenantId, problems: &Problems) {
-        self.0.reject_own_document(tenant, problems);
+        self.overrides.reject_own_document(tenant, problems);
+    }
+
+    fn expects_records(&self) -> bool {
+        self.accounts.as_ref().is_some_and(|it| !it.is_empty())
     }
 }
 

@@ -67,11 +67,11 @@ impl Accounts {
         self.by_tenant.lock().get(tenant).cloned()
     }
 
-    /// Replaces the account of a tenant. Returns whether it has changed.
-    pub(crate) fn set(&self, tenant: &TenantId, account: Option<Account>) -> bool {
+    /// Replaces the account of a tenant.
+    pub(crate) fn set(&self, tenant: &TenantId, account: Option<Account>) {
         let mut by_tenant = self.by_tenant.lock();
         if by_tenant.get(tenant) == account.as_ref() {
-            return false;
+            return;
         }
         if let Some(observer) = self.observer.get() {
             let tokens = account.as_ref().map(|it| it.tokens.as_slice());
@@ -86,16 +86,10 @@ impl Accounts {
             Some(account) => by_tenant.insert(tenant.clone(), account),
             None => by_tenant.remove(tenant),
         };
-        true
     }
 
-    /// Returns all accounts, for the local copy.
-    pub(crate) fn by_id(&self) -> BTreeMap<String, Account> {
-        let by_tenant = self.by_tenant.lock();
-        by_tenant
-            .iter()
-            .map(|(tenant, account)| (tenant.to_string(), account.clone()))
-            .collect()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_tenant.lock().is_empty()
     }
 }
 

@@ -17,7 +17,7 @@ pub(super) fn log_changes(before: &Snapshot, after: &Snapshot) {
         let changes = changes(before, after, None);
         tracing::debug!(changes, "the default settings have changed");
     }
-    for tenant in BTreeSet::from_iter(before.tenants.keys().chain(after.tenants.keys())) {
+    for tenant in after.tenants.changed(&before.tenants) {
         if before.for_tenant(tenant) != after.for_tenant(tenant) {
             let changes = changes(before, after, Some(tenant));
             tracing::debug!(%tenant, changes, "the settings of a tenant have changed");

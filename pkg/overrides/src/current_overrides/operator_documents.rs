@@ -82,12 +82,13 @@ impl Overrides {
     /// Shows a stored document that cannot be read as rejected. The last one stays in force.
     pub fn reject_operator_document(&self, tenant: &TenantId, reason: String) {
         self.update(|snapshot| {
-            let operator = snapshot.layers.by_operator.entry(tenant.clone());
-            let operator = Arc::make_mut(operator.or_default());
+            let stored = &mut snapshot.layers.by_operator;
+            let mut operator = Arc::unwrap_or_clone(stored.remove(tenant).unwrap_or_default());
             // `set_operator_documents` skips an equal document. It must not skip a repaired one, which clears the
             // problem.
             operator.document = Value::Null;
             operator.problems = Problem::new("", reason).into();
+            stored.insert(tenant.clone(), Arc::new(operator));
         });
     }
 
@@ -160,10 +161,10 @@ impl Overrides {
         });
         self.update(|snapshot| {
             self.0.rules.store(Arc::clone(&rules));
-            for (tenant, operator) in snapshot.layers.by_operator.clone() {
+            for (tenant, operator) in snapshot.layers.by_operator.clone().iter() {
                 if rules.secrets.affect(&before.secrets, &operator.document) {
-                    load(snapshot, &rules, &tenant, Some(operator.document.clone()));
-                    log_problems(snapshot, &tenant);
+                    load(snapshot, &rules, tenant, Some(operator.document.clone()));
+                    log_problems(snapshot, tenant);
                 }
             }
         });

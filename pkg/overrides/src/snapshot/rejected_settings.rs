@@ -1,5 +1,8 @@
 //! Lists the settings of a snapshot that are not in force.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use model::TenantId;
 use settings::{Problem, Problems};
 
@@ -24,6 +27,23 @@ impl Snapshot {
         let mut problems = operator.problems.clone();
         problems.extend(plan.and_then(|plan| self.plan_problem(plan)));
         problems
+    }
+
+    /// Updates the number of invalid documents from that of the previous snapshot.
+    pub(crate) fn count_invalid_documents(&mut self, before: &Self) {
+        let count = |snapshot: &Self, tenants: &[&TenantId]| {
+            let problems = tenants.iter().map(|it| snapshot.operator_problems(it));
+            problems.filter(|it| !it.is_empty()).count()
+        };
+        let stored = &self.layers.by_operator;
+        // Plans change only with the runtime file, which replaces the rejections.
+        self.invalid_documents = if Arc::ptr_eq(&self.rejections, &before.rejections) {
+            let changed = stored.changed(&before.layers.by_operator);
+            (before.invalid_documents + count(self, &changed))
+                .saturating_sub(count(before, &changed))
+        } else {
+            count(self, &Vec::from_iter(stored.keys()))
+        };
     }
 
     /// Returns the problems that affect a tenant, or all problems.
@@ -58,8 +78,11 @@ impl Snapshot {
                 }
             }
         }
-        let stored = self.layers.by_operator.keys();
-        for tenant in stored.filter(|tenant| is_wanted(tenant)) {
+        let stored = match only {
+            Some(tenant) => BTreeSet::from([tenant]),
+            None => self.layers.by_operator.keys().collect(),
+        };
+        for tenant in stored {
             let problems = self.operator_problems(tenant);
             add(LayerName::Operator, Some(tenant), None, &problems);
         }

@@ -14,6 +14,7 @@ use tenant_config::validate_tenant::{query_metrics_warning, staleness_warning};
 
 use crate::key_paths::{keys, visit_leaves};
 use crate::layer::{ALL_TENANTS, Layer, path_in_process_block};
+use crate::layer_stack::tenant_map::TenantMap;
 use crate::layer_stack::{LayerName, NamedLayer, deciding_entry};
 use crate::likely_mistakes;
 use crate::snapshot::{Snapshot, inherited_headers, merged};
@@ -52,7 +53,7 @@ pub(crate) struct Warnings {
     /// The warnings about the layers that tenants share.
     shared: Arc<[SettingWarning]>,
     /// The further ones of each tenant that has any.
-    tenants: BTreeMap<TenantId, Arc<[SettingWarning]>>,
+    tenants: TenantMap<[SettingWarning]>,
 }
 
 /// The layers of a tenant or of a plan, weakest first, and the names for their paths.
@@ -111,7 +112,7 @@ impl Warnings {
         }
         Ok(Self {
             shared: found.into(),
-            tenants: BTreeMap::new(),
+            tenants: TenantMap::default(),
         })
     }
 
@@ -119,7 +120,7 @@ impl Warnings {
     pub(crate) fn without_tenants(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
-            tenants: BTreeMap::new(),
+            tenants: TenantMap::default(),
         }
     }
 
@@ -131,10 +132,8 @@ impl Warnings {
 
     /// Logs the warnings that `logged` does not have.
     pub(crate) fn log_new(&self, logged: &Self) {
-        let lists = self.tenants.iter().map(|(tenant, now)| {
-            let before = logged.tenants.get(tenant);
-            (now, before)
-        });
+        let changed = self.tenants.changed(&logged.tenants).into_iter();
+        let lists = changed.filter_map(|it| Some((self.tenants.get(it)?, logged.tenants.get(it))));
         let (mut seen, mut new) = (HashSet::new(), Vec::new());
         for (now, before) in std::iter::once((&self.shared, Some(&logged.shared))).chain(lists) {
             if before.is_some_and(|before| Arc::ptr_eq(before, now)) {
@@ -174,7 +173,8 @@ impl Snapshot {
             all.retain(|warning| warning.plan.is_none() || warning.plan.as_deref() == plan);
             all.extend(self.found_warnings.of_tenant(tenant));
         } else {
-            all.extend(tenants.values().flat_map(|warnings| warnings.iter()));
+            let sorted = BTreeMap::from_iter(tenants.iter());
+            all.extend(sorted.into_values().flat_map(|warnings| warnings.iter()));
         }
         // Each tenant of a plan can have the same warning about it.
         let mut seen = HashSet::new();

@@ -118,6 +118,10 @@ impl StoredLayer for Counter {
     }
 }
 
+fn unused_copy() -> LocalCopy {
+    LocalCopy::new("unused".into(), model::Clock::manual(0))
+}
+
 /// Adds 1 to the stored number, and returns the new one.
 async fn increment(node: &Node) -> u32 {
     loop {
@@ -155,8 +159,14 @@ async fn run(seed: u64, writes: [u32; 3], polls: u32) {
         hangs_after_a_write: false,
     });
     let store = Store::in_bucket(bucket.clone(), "").unwrap();
-    let nodes =
-        writes.map(|_| Follower::new(Counter::default(), store.clone(), <_>::default(), vec![]));
+    let nodes = writes.map(|_| {
+        Follower::new(
+            Counter::default(),
+            store.clone(),
+            <_>::default(),
+            unused_copy(),
+        )
+    });
     let follow = nodes.iter().map(async |node| {
         // Regular polls would hide a change that a node has missed.
         let following = node.run(Duration::from_secs(3_600));
@@ -197,7 +207,7 @@ async fn change_applies_although_the_store_hangs_after_it() {
         hangs_after_a_write: true,
     };
     let store = Store::in_bucket(Arc::new(bucket), "").unwrap();
-    let node = Follower::new(Counter::default(), store, <_>::default(), vec![]);
+    let node = Follower::new(Counter::default(), store, <_>::default(), unused_copy());
     let written = tokio::time::timeout(Duration::from_secs(2), increment(&node)).await;
     assert_eq!((written, *node.layer.0.lock()), (Ok(1), 1));
 }
