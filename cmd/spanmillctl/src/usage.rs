@@ -1,15 +1,15 @@
 //! `spanmillctl usage` shows the usage of a month, for invoices.
 
 use anyhow::ensure;
-use api::usage::{TenantUsageResponse, Usage, UsageResponse};
+use api::usage::{MissingUsage, PlanPeriod, TenantUsageResponse, Usage, UsageResponse};
 
 use crate::api_client::{ApiClient, Request, path};
 use crate::options::Output;
-use crate::text_table::Table;
+use crate::text_table::{Table, or_dash, progress};
 
-/// Shows the spans, bytes and series of all tenants in a month, or with --tenant the days of one
+/// Shows the spans, bytes, series and plans of all tenants in a month, or with --tenant the days of one
 ///
-/// Generators store these numbers periodically, by default once an hour.
+/// Generators store these numbers periodically, by default once an hour. The report says up to when it is complete.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -22,6 +22,10 @@ pub(crate) struct Args {
     /// Print all tenants as CSV
     #[arg(long, conflicts_with = "json")]
     csv: bool,
+
+    /// Also list the customers without spans
+    #[arg(long)]
+    include_idle: bool,
 }
 
 /// Runs the command and returns the text to print.
@@ -34,42 +38,81 @@ pub(crate) async fn run(
         !(has_tenant && args.csv),
         "--csv lists all tenants: remove --tenant and SPANMILL_TENANT"
     );
+    ensure!(
+        !(has_tenant && args.include_idle),
+        "--include-idle lists all tenants: remove --tenant and SPANMILL_TENANT"
+    );
     let route = match has_tenant {
         true => format!("/api/v1/tenants/{}/usage", client.tenant().await?),
         false => "/api/v1/usage".to_owned(),
     };
-    let path = path(
-        &route,
-        &[("month", args.month.as_deref().unwrap_or_default())],
-    )?;
-    let response = client.send(&Request::operator(&path)).await?;
+    let mut query = vec![("month", args.month.as_deref().unwrap_or_default())];
+    // Version 0.2.0 rejects this parameter, also with `false`.
+    query.extend(args.include_idle.then_some(("include_idle", "true")));
+    let response = client
+        .send(&Request::operator(&path(&route, &query)?))
+        .await?;
     if has_tenant {
-        args.output
-            .format(&response, |report: &TenantUsageResponse| {
-                let days = report.days.iter().map(|it| (it.date.as_str(), it.usage));
-                table(&report.month, "DAY", days.chain([("total", report.usage)]))
-            })
+        args.output.format(&response, days)
     } else if args.csv {
-        args.output.format(&response, UsageResponse::to_csv)
-    } else {
         args.output.format(&response, |report: &UsageResponse| {
-            table(
-                &report.month,
-                "TENANT",
-                report
-                    .tenants
-                    .iter()
-                    .map(|it| (it.tenant.as_str(), it.usage)),
-            )
+            for missing in &report.missing {
+                progress(&missing.describe());
+            }
+            report.to_csv()
         })
+    } else {
+        args.output.format(&response, tenants)
     }
 }
 
-fn table<'a>(month: &str, head: &str, rows: impl Iterator<Item = (&'a str, Usage)>) -> String {
+fn days(report: &TenantUsageResponse) -> String {
+    let days = report.days.iter();
+    let mut rows = Vec::from_iter(days.map(|it| {
+        (
+            it.date.as_str(),
+            it.usage,
+            it.plan.clone().unwrap_or_default(),
+        )
+    }));
+    rows.push(("total", report.usage, PlanPeriod::describe(&report.plans)));
+    table(
+        &report.month,
+        "DAY",
+        &rows,
+        &[report.completeness.describe()],
+    )
+}
+
+fn tenants(report: &UsageResponse) -> String {
+    let tenants = report.tenants.iter();
+    let rows = Vec::from_iter(tenants.map(|it| {
+        (
+            it.tenant.as_str(),
+            it.usage,
+            PlanPeriod::describe(&it.plans),
+        )
+    }));
+    // The total is no row, because a tenant can have the id `total`.
+    let Usage { spans, bytes, .. } = Usage::total(&report.tenants);
+    let mut notes = vec![
+        format!("Total: {spans} spans, {bytes} bytes."),
+        report.completeness.describe(),
+    ];
+    notes.extend(report.missing.iter().map(MissingUsage::describe));
+    table(&report.month, "TENANT", &rows, &notes)
+}
+
+fn table(month: &str, head: &str, rows: &[(&str, Usage, String)], notes: &[String]) -> String {
     let table = Table::of(rows)
         .left(head, |it| it.0)
         .right("SPANS", |it| it.1.spans)
         .right("BYTES", |it| it.1.bytes)
-        .right("MAX SERIES", |it| it.1.max_series);
-    format!("Usage in {month} (UTC)\n{}", table.text())
+        .right("MAX SERIES", |it| it.1.max_series)
+        .left("PLAN", |it| or_dash(&it.2));
+    format!(
+        "Usage in {month} (UTC)\n{}\n{}\n",
+        table.text(),
+        notes.join("\n")
+    )
 }

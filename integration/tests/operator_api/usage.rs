@@ -103,6 +103,106 @@ async fn invoice_has_each_accepted_span_once_also_after_the_deletion() -> anyhow
 }
 
 #[tokio::test]
+async fn invoice_names_the_plans_of_deleted_and_idle_customers() -> anyhow::Result<()> {
+    let (file, mut config) = (tempfile::NamedTempFile::new()?, config());
+    std::fs::write(
+        &file,
+        "plans: {pro: {metrics_generator: {max_active_series: 900}}}",
+    )?;
+    config["overrides"]["per_tenant_override_config"] = json!(file.path());
+    let spanmill = Spanmill::builder()
+        .config(&config.to_string())
+        .start()
+        .await?;
+    let admin = spanmill.admin("");
+    for tenant in ["acme", "globex", "initech"] {
+        control(&admin, &format!("tenant create {tenant} --plan pro")).await?;
+    }
+    push(&spanmill.otlp_http(), &spans(0)).await?;
+    for tenant in ["acme", "globex"] {
+        control(&admin, &format!("tenant delete {tenant} --yes")).await?;
+    }
+    assert!(control(&admin, "usage").await?.contains("Not complete yet"));
+
+    let spanmill = spanmill.restart().await?.0;
+    let admin = spanmill.admin("");
+    let report = json_of(client().get(spanmill.admin("/api/v1/tenants/acme/usage"))).await?;
+    assert_eq!(report["days"][0]["plan"], "pro", "{report}");
+    let text = control(&admin, "usage").await?;
+    assert!(
+        text.contains("pro (") && text.contains("Complete up to") && !text.contains("globex"),
+        "{text}"
+    );
+    let csv = control(&admin, "usage --csv --include-idle").await?;
+    for part in [
+        "tenant,spans,bytes,max_series,plan,",
+        "acme,100,",
+        "globex,0,0,0,pro,",
+        "initech,0,0,0,pro,",
+    ] {
+        assert!(csv.contains(part), "{csv}");
+    }
+    shows(
+        &spanmill.admin("/usage?include_idle=true&sort=spans&page=1"),
+        "Total of 3 tenants",
+    )
+    .await
+}
+
+#[test]
+fn invoice_is_not_complete_while_a_crashed_generator_may_have_usage() -> anyhow::Result<()> {
+    let now = || {
+        let time =
+            std::time::UNIX_EPOCH + std::time::Duration::from_nanos(Clock::system().unix_nanos());
+        humantime::format_rfc3339_seconds(time).to_string()
+    };
+    Network::run(async move |mut network| {
+        let (store, mut config) = (tempfile::tempdir()?, config());
+        config["overrides"]["operator_api"]["usage_interval"] = json!("1s");
+        config["overrides"]["user_configurable_overrides"] =
+            json!({"client": {"local": {"path": store.path()}}});
+        let [first, second, third] = network.add_hosts(["g1", "g2", "g3"])?;
+        let config = ClusterConfig::seeded_by(&[&first, &second]).with(&config.to_string())?;
+        let reader = Node::start(first, Target::All, &config).await?;
+        let _second = Node::start(second, Target::Generator, &config).await?;
+        let mut third = Node::start(third, Target::Generator, &config).await?;
+        reader.wait_for_generators(3).await?;
+        let url = reader.admin("/api/v1/usage");
+        let spans_until = async |time: String| {
+            eventually("the report to be complete", || async {
+                let report = json_of(client().get(&url)).await?;
+                ensure!(
+                    report["completeness"]["until"].as_str() > Some(time.as_str()),
+                    "{report}"
+                );
+                Ok(report["total"]["spans"].clone())
+            })
+            .await
+        };
+        push(&reader.otlp_http(), &spans(0)).await?;
+        assert_eq!(spans_until(now()).await?, 100);
+
+        third.kill().await?;
+        let killed = now();
+        reader.wait_until_dead("g3").await?;
+        shows(&reader.admin("/usage"), "The generator g3 has not").await?;
+        let report = json_of(client().get(&url)).await?;
+        assert!(
+            report["completeness"]["until"].as_str() <= Some(killed.as_str()),
+            "{report}"
+        );
+
+        third.begin()?;
+        third.ready().await?;
+        push(&reader.otlp_http(), &spans(0)).await?;
+        assert_eq!(spans_until(now()).await?, 200);
+        // A planned stop holds nothing back.
+        third.stop().await?;
+        spans_until(now()).await.map(drop)
+    })
+}
+
+#[tokio::test]
 async fn tenant_reads_only_its_own_usage() -> anyhow::Result<()> {
     let spanmill = start_with_authentication(json!({})).await?;
     for (name, path, status) in [

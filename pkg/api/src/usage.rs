@@ -21,8 +21,53 @@ pub struct Usage {
 pub struct UsageResponse {
     /// The month, such as `2026-01`.
     pub month: String,
-    /// The tenants with any usage, also deleted ones, sorted by id.
+    /// The tenants with any usage, also deleted ones, sorted by id. With `include_idle`, also customers without usage.
     pub tenants: Vec<TenantUsage>,
+    /// The sum of each number over all tenants.
+    #[serde(default)]
+    pub total: Usage,
+    /// Up to when the numbers are complete.
+    #[serde(default)]
+    pub completeness: Completeness,
+    /// The generators whose usage is overdue or lost.
+    #[serde(default)]
+    pub missing: Vec<MissingUsage>,
+}
+
+/// Up to when a report is complete.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Completeness {
+    /// The time before which all counted spans are stored, such as `2026-01-31T12:00:00Z`; at most the end of the
+    /// month. It is unknown until all generators have written.
+    pub until: Option<String>,
+    /// Whether that is the end of the month, so that the month can be billed.
+    pub is_final: bool,
+}
+
+/// A generator that may have usage which the store lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MissingUsage {
+    /// Its id.
+    pub node: String,
+    /// The time up to which it has stored its usage, if that is known.
+    pub since: Option<String>,
+    /// Whether it has been out of the cluster for a day. Then `completeness` no longer waits for it.
+    pub is_lost: bool,
+}
+
+/// Consecutive days on which a tenant had one plan. The last plan of a day counts for all of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PlanPeriod {
+    /// The name of the plan.
+    pub plan: String,
+    /// The first day, such as `2026-01-01`.
+    pub first_day: String,
+    /// The last day.
+    pub last_day: String,
+    /// The number of days, with or without spans.
+    pub days: u64,
+    /// The usage on these days.
+    pub usage: Usage,
 }
 
 /// One tenant of a month.
@@ -32,6 +77,9 @@ pub struct TenantUsage {
     pub tenant: String,
     /// Its usage in the month.
     pub usage: Usage,
+    /// Its plans in the month, oldest first.
+    #[serde(default)]
+    pub plans: Vec<PlanPeriod>,
 }
 
 /// The stored usage of one tenant in a month.
@@ -45,6 +93,12 @@ pub struct TenantUsageResponse {
     pub usage: Usage,
     /// The days with any usage, oldest first.
     pub days: Vec<DayUsage>,
+    /// Its plans in the month, oldest first.
+    #[serde(default)]
+    pub plans: Vec<PlanPeriod>,
+    /// Up to when the numbers are complete.
+    #[serde(default)]
+    pub completeness: Completeness,
 }
 
 /// One day of a tenant.
@@ -54,23 +108,117 @@ pub struct DayUsage {
     pub date: String,
     /// The usage on that day.
     pub usage: Usage,
+    /// The last plan of that day, if the tenant had one.
+    pub plan: Option<String>,
+}
+
+impl Usage {
+    /// Adds up each number of some tenants.
+    pub fn total(tenants: &[TenantUsage]) -> Self {
+        tenants.iter().fold(Self::default(), |sum, it| Self {
+            spans: sum.spans.saturating_add(it.usage.spans),
+            bytes: sum.bytes.saturating_add(it.usage.bytes),
+            max_series: sum.max_series.saturating_add(it.usage.max_series),
+        })
+    }
 }
 
 impl UsageResponse {
-    /// Returns the month as CSV. An id that a spreadsheet would convert begins with an apostrophe.
+    /// Returns the month as CSV. A name that a spreadsheet would convert begins with an apostrophe.
     pub fn to_csv(&self) -> String {
-        let mut csv = "tenant,spans,bytes,max_series\r\n".to_owned();
-        for TenantUsage { tenant, usage } in &self.tenants {
-            let mark = if stays_text(tenant) { "" } else { "'" };
-            // Ids have neither commas nor double quotes. Writing to a string does not fail.
+        let mut csv =
+            "tenant,spans,bytes,max_series,plan,plan_days,complete_until,is_final\r\n".to_owned();
+        for TenantUsage {
+            tenant,
+            usage,
+            plans,
+        } in &self.tenants
+        {
+            let days = Vec::from_iter(plans.iter().map(|it| format!("{}:{}", it.plan, it.days)));
+            // Writing to a string does not fail.
             let _ = write!(
                 csv,
-                "{mark}{tenant},{},{},{}",
-                usage.spans, usage.bytes, usage.max_series
+                "{},{},{},{},{},{},{},{}",
+                cell(tenant),
+                usage.spans,
+                usage.bytes,
+                usage.max_series,
+                cell(plans.last().map_or("", |it| &it.plan)),
+                cell(&days.join(" ")),
+                self.completeness.until.as_deref().unwrap_or_default(),
+                self.completeness.is_final,
             );
             csv.push_str("\r\n");
         }
         csv
+    }
+}
+
+impl Completeness {
+    /// Returns it as text for people.
+    pub fn describe(&self) -> String {
+        match &self.until {
+            _ if self.is_final => "The month is complete.".to_owned(),
+            Some(until) => format!(
+                "Complete up to {}. Later spans can be missing.",
+                readable(until)
+            ),
+            None => "Not complete yet. Usage is stored periodically, by default once an hour."
+                .to_owned(),
+        }
+    }
+}
+
+impl MissingUsage {
+    /// Returns it as text for operators.
+    pub fn describe(&self) -> String {
+        let (node, since) = (
+            &self.node,
+            self.since
+                .as_deref()
+                .map_or_else(|| "its start".to_owned(), readable),
+        );
+        match self.is_lost {
+            true => format!(
+                "The generator {node} is gone, and its usage since {since} can be missing. If you have its data directory, start it again."
+            ),
+            false => format!(
+                "The generator {node} has not confirmed its usage since {since}. If this lasts, check that it runs, has the current version and can write to the store."
+            ),
+        }
+    }
+}
+
+impl PlanPeriod {
+    /// Returns periods as text for people, such as `free (1 day), pro (30 days)`.
+    pub fn describe(periods: &[Self]) -> String {
+        let text = |it: &Self| {
+            format!(
+                "{} ({} day{})",
+                it.plan,
+                it.days,
+                if it.days == 1 { "" } else { "s" }
+            )
+        };
+        Vec::from_iter(periods.iter().map(text)).join(", ")
+    }
+}
+
+fn readable(rfc3339: &str) -> String {
+    rfc3339.replace('T', " ").replace('Z', " UTC")
+}
+
+/// Returns a name as a field of CSV.
+fn cell(text: &str) -> String {
+    let mark = if text.is_empty() || stays_text(text) {
+        ""
+    } else {
+        "'"
+    };
+    // Only a plan from an edited backup or store can have these.
+    match text.contains([',', ';', '"', '\t', '\r', '\n']) {
+        true => format!("\"{mark}{}\"", text.replace('"', "\"\"")),
+        false => format!("{mark}{text}"),
     }
 }
 
@@ -101,15 +249,22 @@ mod tests {
                 let tenants = vec![TenantUsage {
                     tenant: id.to_owned(),
                     usage: Usage::default(),
+                    plans: vec![PlanPeriod {
+                        plan: "-1".to_owned(),
+                        days: 3,
+                        ..PlanPeriod::default()
+                    }],
                 }];
                 let csv = UsageResponse {
-                    month: String::new(),
                     tenants,
+                    ..UsageResponse::default()
                 }
                 .to_csv();
                 assert_eq!(
                     csv,
-                    format!("tenant,spans,bytes,max_series\r\n{mark}{id},0,0,0\r\n")
+                    format!(
+                        "tenant,spans,bytes,max_series,plan,plan_days,complete_until,is_final\r\n{mark}{id},0,0,0,'-1,'-1:3,,false\r\n"
+                    )
                 );
             }
         }

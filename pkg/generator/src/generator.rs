@@ -8,6 +8,7 @@ pub(crate) mod pushes;
 pub(crate) mod schedule;
 pub(crate) mod scrape;
 mod stream_pushes;
+mod usage_progress;
 
 use std::io;
 use std::sync::Arc;
@@ -126,10 +127,11 @@ impl Generator {
         forget: impl Fn(&TenantId) -> bool + Send + Sync + 'static,
     ) {
         if let Some(usage) = self.dependencies().usage.clone() {
-            let shutdown = shutdown.clone();
+            let (generator, shutdown) = (self.clone(), shutdown.clone());
+            let started_ms = self.dependencies().clock.corrected_millis();
             tasks.spawn("usage", async move {
                 tokio::select! {
-                    () = usage.run() => {}
+                    () = usage.run(|| generator.usage_offered_until_ms(started_ms)) => {}
                     () = shutdown.requested() => {}
                 }
             });

@@ -4,6 +4,7 @@
 //! than the store has. See docs/internals/adr/0062-usage-as-grow-only-counters.md.
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use api::processors::ProcessorKind;
 use model::{PushOutcome, TenantId};
@@ -21,6 +22,8 @@ pub(crate) struct Meter {
     counts: Mutex<Counts>,
     /// The tallies as they were last offered to the store. It is locked before `counts`.
     offered: Mutex<Vec<Tally>>,
+    /// The time before which all its counts were offered, in milliseconds since the Unix epoch.
+    offered_until_ms: AtomicI64,
 }
 
 /// The format `usage`.
@@ -55,6 +58,7 @@ impl Meter {
     pub(crate) fn new(tenant: &TenantId, store: Option<UsageStore>) -> Self {
         Self {
             tenant: tenant.clone(),
+            offered_until_ms: AtomicI64::new(now_ms(store.as_ref())),
             store,
             counts: Mutex::default(),
             offered: Mutex::default(),
@@ -102,6 +106,8 @@ impl Meter {
 
     /// Continues a state, and adds what this generator has counted as a helper.
     pub(crate) fn continue_from(&self, state: &[u8]) {
+        // The age of its counts is unknown.
+        self.note_offered(0);
         let mut counts = self.counts.lock();
         let own = std::mem::replace(&mut *counts, self.read(state));
         counts.add(own.spans, own.tallies);
@@ -151,7 +157,24 @@ impl Meter {
         kept_days.extend((!is_idle).then(|| store.today()));
         let tallies = &mut self.counts.lock().tallies;
         tallies.retain(|it| kept_days.contains(&it.day) || !offered.contains(it));
-        tallies.iter().any(|it| !offered.contains(it))
+        let is_waiting = tallies.iter().any(|it| !offered.contains(it));
+        if !is_waiting {
+            // An idle tenant has no rounds, and its next span must not look old.
+            self.note_offered(now_ms(Some(store)));
+        }
+        is_waiting
+    }
+
+    /// Notes that all counts from before a time are offered.
+    pub(crate) fn note_offered(&self, until_ms: i64) {
+        self.offered_until_ms.store(until_ms, Ordering::SeqCst);
+    }
+
+    /// Returns the time before which all counts are offered; `None` if the later ones are, too.
+    pub(crate) fn waiting_since_ms(&self) -> Option<i64> {
+        let (offered, counts) = (self.offered.lock(), self.counts.lock());
+        let is_waiting = counts.tallies.iter().any(|it| !offered.contains(it));
+        is_waiting.then(|| self.offered_until_ms.load(Ordering::SeqCst))
     }
 
     /// Returns the total of spans.
@@ -186,6 +209,10 @@ impl Counts {
             }
         }
     }
+}
+
+fn now_ms(store: Option<&UsageStore>) -> i64 {
+    store.map_or(0, |it| it.now_ms().cast_signed())
 }
 
 /// Returns the increments that the later of two states has in addition; empty if there are none.

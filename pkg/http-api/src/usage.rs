@@ -20,12 +20,32 @@ use crate::openapi::operation::Operation;
 use crate::operator_api::OperatorApi;
 use crate::rejection::Rejection;
 
-/// The query of a report.
+/// The query of a tenant's report.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct UsageQuery {
     /// The month in UTC, such as `2026-01`. Default: the current one.
     month: String,
+}
+
+/// The query of the report of all tenants.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+struct ReportQuery {
+    /// The month in UTC, such as `2026-01`. Default: the current one.
+    month: String,
+    /// Whether to add the tenants that had an account or settings in the month, but no usage.
+    include_idle: bool,
+}
+
+/// The query of its page.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct PageQuery {
+    month: String,
+    include_idle: bool,
+    sort: String,
+    page: usize,
 }
 
 impl UsageQuery {
@@ -43,16 +63,6 @@ impl UsageQuery {
                 .ok_or_else(|| Rejection::bad_request("month must have the form 2026-01"))?,
         };
         Ok((store, month))
-    }
-
-    /// Returns the usage of all tenants. Errors include that of the store, which only operators may see.
-    pub(crate) async fn report(
-        &self,
-        api: Option<&OperatorApi>,
-    ) -> Result<UsageResponse, Rejection> {
-        let (store, month) = self.resolve(api)?;
-        let report = store.of_month(month).await;
-        report.map_err(|error| Rejection::new(StatusCode::SERVICE_UNAVAILABLE, error_chain(&error)))
     }
 
     /// Returns the days of one tenant. The tenant may see the errors. Only `with_former` includes the days before
@@ -83,6 +93,49 @@ impl UsageQuery {
     }
 }
 
+impl ReportQuery {
+    /// Returns the usage of all tenants. Errors include that of the store, which only operators may see.
+    async fn report(self, api: Option<&OperatorApi>) -> Result<UsageResponse, Rejection> {
+        let (store, month) = UsageQuery { month: self.month }.resolve(api)?;
+        let report = store.report(month, self.include_idle).await;
+        report.map_err(|error| Rejection::new(StatusCode::SERVICE_UNAVAILABLE, error_chain(&error)))
+    }
+}
+
+impl PageQuery {
+    /// Returns the usage of all tenants, and the part of it to show.
+    pub(crate) async fn report(
+        self,
+        api: Option<&OperatorApi>,
+    ) -> Result<(UsageResponse, ui::usage::View), Rejection> {
+        let Self {
+            month,
+            include_idle,
+            sort,
+            page,
+        } = self;
+        let report = ReportQuery {
+            month,
+            include_idle,
+        }
+        .report(api)
+        .await?;
+        let months = api
+            .iter()
+            .flat_map(|it| it.usage.this_month().and_earlier());
+        let months = months.map(|it| it.to_string()).collect();
+        Ok((
+            report,
+            ui::usage::View {
+                sort,
+                page,
+                include_idle,
+                months,
+            },
+        ))
+    }
+}
+
 /// Declares the routes below `/api/v1`.
 pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
     ApiRoutes::new()
@@ -93,7 +146,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
                 Access::Staff,
                 "The usage of all tenants in a month",
             )
-            .query::<UsageQuery>()
+            .query::<ReportQuery>()
             .errors(&[API_OFF]),
             json,
         )
@@ -104,7 +157,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
                 Access::Staff,
                 "The usage of all tenants in a month, as CSV",
             )
-            .query::<UsageQuery>()
+            .query::<ReportQuery>()
             .errors(&[API_OFF]),
             csv,
         )
@@ -123,14 +176,14 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
 
 async fn json(
     State(api): State<Option<OperatorApi>>,
-    Query(query): Query<UsageQuery>,
+    Query(query): Query<ReportQuery>,
 ) -> Result<Json<UsageResponse>, Rejection> {
     query.report(api.as_ref()).await.map(Json)
 }
 
 async fn csv(
     State(api): State<Option<OperatorApi>>,
-    Query(query): Query<UsageQuery>,
+    Query(query): Query<ReportQuery>,
 ) -> Result<Response, Rejection> {
     let report = query.report(api.as_ref()).await?;
     let file = format!("attachment; filename=usage-{}.csv", report.month);

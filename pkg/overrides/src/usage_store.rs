@@ -2,23 +2,24 @@
 //! repeated and reordered. See docs/internals/adr/0062-usage-as-grow-only-counters.md.
 //!
 //! The object of a day has the tallies from the states of tenants. The object of a month has their sums for each
-//! day, so a report reads only that.
+//! day, so a report reads no days.
 
-// Long file: writes and reports of usage share the layout of its objects.
+// Long file: batches, their retries and their files share the layout of the objects.
 
 mod backup;
 mod journal;
+mod plans;
+mod progress;
+mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
-use api::usage::{DayUsage, TenantUsage, TenantUsageResponse, Usage, UsageResponse};
+use api::usage::Usage;
 use document_store::config::StoreConfig;
 use document_store::{PATCH_ATTEMPTS, PutError, Store, StoreError, Stored, back_off, blocking};
-use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, Shared};
 use lifecycle::durable_files;
 use model::{Clock, TenantId};
 use parking_lot::Mutex;
@@ -28,10 +29,15 @@ use telemetry::{StoreFailures, error_chain};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::journal::Journal;
+use self::plans::Observed;
+use self::reports::Reading;
 use crate::config::OVERRIDES_DIR;
 
 /// The file in the data directory with the tallies that the store has not confirmed.
 const UNWRITTEN: &str = "unwritten-usage.json";
+
+/// The same for plans.
+const UNWRITTEN_PLANS: &str = "unwritten-plans.json";
 
 const FORMAT: u32 = 1;
 
@@ -41,9 +47,6 @@ const KEPT_MONTHS: u32 = 13;
 /// The usual pause after a failed write, and the longest time for which a month is cached or the journal grows.
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The time for which a failed read of a month is cached.
-const FAILURE_LIFETIME: Duration = Duration::from_secs(5);
-
 /// The longest pause before the usage of the previous process is written. Until gossip has shown whether this node
 /// has the store of its cluster, the usage is safer on disk.
 const RESUME_DELAY: Duration = Duration::from_secs(5);
@@ -51,7 +54,11 @@ const RESUME_DELAY: Duration = Duration::from_secs(5);
 /// Timeout for the write that a deletion waits for.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Timeout for a write without tallies that a stop or a deletion waits for.
+const BRIEF_TIMEOUT: Duration = Duration::from_secs(2);
+
 const DAY_SECONDS: u32 = 86_400;
+const DAY_MS: u64 = 86_400_000;
 
 /// The last day that RFC 3339 can express, since the Unix epoch.
 const MAX_DAY: u32 = 2_932_896;
@@ -64,6 +71,27 @@ pub struct Month(u32);
 #[derive(Clone, Debug)]
 pub struct UsageStore(Arc<Inner>);
 
+/// What the store needs to know about the rest of the process. Without it, neither plans nor progress are stored.
+pub struct UsageSources {
+    /// The id of this node.
+    pub node: String,
+    /// A number that increases with each start in a cluster.
+    pub incarnation: u64,
+    /// Returns the ids and incarnations of the generators in the ring, including dead ones.
+    pub generators: List<(String, u64)>,
+    /// Returns the tenants that have an account or settings.
+    pub customers: List<TenantId>,
+    /// Returns whether a tenant is one of those.
+    pub is_customer: LookUp<bool>,
+    /// Returns whether a tenant is deleted. The runtime file can still have its settings.
+    pub is_deleted: LookUp<bool>,
+    /// Returns the plan of a tenant.
+    pub plan: LookUp<Option<String>>,
+}
+
+type List<T> = Box<dyn Fn() -> Vec<T> + Send + Sync>;
+type LookUp<T> = Box<dyn Fn(&TenantId) -> T + Send + Sync>;
+
 #[derive(Debug)]
 struct Inner {
     store: Store,
@@ -72,15 +100,16 @@ struct Inner {
     /// The data directory. The lock orders the writes of its file.
     storage: Mutex<PathBuf>,
     unwritten: Mutex<Days>,
+    sources: OnceLock<UsageSources>,
+    plans: Mutex<Observed>,
+    /// The generators that the ring has had since the last mark, with their incarnations.
+    members: Mutex<BTreeMap<String, u64>>,
     journal: Arc<Journal>,
     failures: StoreFailures,
     /// The months that tenants have asked for, with the start of each read. An object has all tenants, so it is too
     /// large to read each time.
     cached: Mutex<BTreeMap<Month, (Instant, Reading)>>,
 }
-
-/// One read for all requests, which yields its result and its end. If a request is canceled, the next continues it.
-type Reading = Shared<BoxFuture<'static, (Result<Arc<Table>, Arc<StoreError>>, Instant)>>;
 
 /// A key, spans, bytes and the most series. The key is the id of a tally, or in a month the day since the Unix epoch.
 type Row = [u64; 4];
@@ -106,6 +135,19 @@ impl Month {
             .then(|| Self(year * 12 + month - 1))
     }
 
+    /// Returns this month and the earlier ones that the store keeps, newest first.
+    pub fn and_earlier(self) -> impl Iterator<Item = Self> {
+        (self.0.saturating_sub(KEPT_MONTHS)..=self.0)
+            .rev()
+            .map(Self)
+    }
+
+    /// Returns its days since the Unix epoch.
+    fn days(self) -> std::ops::Range<u32> {
+        let first = |month: Self| parse_day(&format!("{month}-01")).unwrap_or(MAX_DAY + 1);
+        first(self)..first(Self(self.0 + 1))
+    }
+
     fn of_date(date: &str) -> Option<Self> {
         Self::parse(date.get(..7)?)
     }
@@ -118,6 +160,14 @@ impl Month {
 impl std::fmt::Display for Month {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "{:04}-{:02}", self.0 / 12, self.0 % 12 + 1)
+    }
+}
+
+impl std::fmt::Debug for UsageSources {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter
+            .debug_struct("UsageSources")
+            .finish_non_exhaustive()
     }
 }
 
@@ -145,15 +195,12 @@ impl UsageStore {
         clock: Clock,
         failures: StoreFailures,
     ) -> Self {
-        let mut unwritten = durable_files::if_found(std::fs::read(storage.join(UNWRITTEN)))
-            .map_err(file_error)
-            .and_then(|bytes| decode::<Days>(bytes.as_deref()))
-            .unwrap_or_else(|error| {
-                let error = error_chain(&error);
-                tracing::error!(%error, file = UNWRITTEN, "cannot read unwritten usage, so reports may lack it");
-                Days::new()
-            });
+        let (mut unwritten, mut plans) = (load(storage, UNWRITTEN), Observed::default());
+        plans.unwritten = load(storage, UNWRITTEN_PLANS);
         Self(Arc::new(Inner {
+            sources: OnceLock::new(),
+            plans: Mutex::new(plans),
+            members: Mutex::default(),
             journal: Arc::new(Journal::open(storage, &mut unwritten, failures.clone())),
             store: store.of_usage(),
             clock,
@@ -165,9 +212,19 @@ impl UsageStore {
         }))
     }
 
+    /// Connects the store to the rest of the process. Only the first call has an effect.
+    pub fn connect(&self, sources: UsageSources) {
+        self.0.sources.get_or_init(|| sources);
+    }
+
+    /// Returns the current time in milliseconds since the Unix epoch.
+    pub fn now_ms(&self) -> u64 {
+        u64::try_from(self.0.clock.corrected_millis()).unwrap_or(0)
+    }
+
     /// Returns the current day since the Unix epoch.
     pub fn today(&self) -> u32 {
-        u32::try_from(self.0.clock.corrected_millis() / 1_000 / i64::from(DAY_SECONDS)).unwrap_or(0)
+        u32::try_from(self.now_ms() / DAY_MS).unwrap_or(0)
     }
 
     /// Returns the current month.
@@ -183,6 +240,7 @@ impl UsageStore {
 
     /// Adds the value of a tally to the next batch, and appends it to the journal. Tallies with different ids add up.
     pub fn offer(&self, tenant: &TenantId, day: u32, id: u64, usage: Usage) {
+        self.observe_plan(tenant, day, false);
         let row = [id, usage.spans, usage.bytes, usage.max_series];
         let days = Days::from([(day, Table::from([(tenant.to_string(), vec![row])]))]);
         // The batch comes first, because saving it removes the lines that were appended before.
@@ -210,20 +268,39 @@ impl UsageStore {
     }
 
     /// Writes a batch at each interval, and removes old months. Never returns. Cancel-safe.
-    pub async fn run(&self) {
+    ///
+    /// `offered_until` returns the time before which all counts of this generator are offered or at another generator,
+    /// in milliseconds since the Unix epoch.
+    pub async fn run(&self, offered_until: impl Fn() -> i64 + Sync) {
+        let observe_forever = async {
+            loop {
+                self.observe_customers();
+                self.observe_generators();
+                sleep(MINUTE).await;
+            }
+        };
         // This empties the journal, which gets a line from each collection.
         let save_forever = async {
             loop {
                 sleep((self.0.interval / 60).clamp(Duration::from_secs(1), MINUTE)).await;
-                if !self.0.unwritten.lock().is_empty() {
+                if self.has_unwritten() {
                     self.save_unwritten().await;
                 }
             }
         };
-        tokio::join!(self.write_forever(), save_forever);
+        tokio::join!(
+            observe_forever,
+            self.write_forever(&offered_until),
+            save_forever
+        );
     }
 
-    async fn write_forever(&self) {
+    fn has_unwritten(&self) -> bool {
+        let has_tallies = !self.0.unwritten.lock().is_empty();
+        has_tallies || !self.0.plans.lock().unwritten.is_empty()
+    }
+
+    async fn write_forever(&self, offered_until: &(impl Fn() -> i64 + Sync)) {
         let interval = self.0.interval;
         // Generators that start together should not write the same objects together.
         let mut pause = interval.mul_f64(rand::random_range(0.25..1.0));
@@ -234,7 +311,8 @@ impl UsageStore {
         loop {
             sleep(pause).await;
             pause = interval;
-            if let Err(error) = self.write().await {
+            let mark_ms = u64::try_from(offered_until()).unwrap_or(0);
+            if let Err(error) = Box::pin(self.write_until(mark_ms)).await {
                 let error = error_chain(&error);
                 tracing::warn!(%error, "cannot write usage to the store; reports lack it until a retry succeeds");
                 pause = interval.min(MINUTE).mul_f64(rand::random_range(0.5..1.5));
@@ -245,6 +323,36 @@ impl UsageStore {
                 tracing::warn!(%error, "cannot remove old usage from the store; check the permission to delete");
             }
         }
+    }
+
+    async fn write_until(&self, mark_ms: u64) -> Result<(), StoreError> {
+        self.write().await?;
+        self.write_mark(Some(mark_ms)).await
+    }
+
+    /// Writes the last batch of this process. If it `has_offered_all` of its counts, reports no longer wait for it.
+    /// Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// If the store lacks tallies. They are then in the data directory.
+    pub async fn close(&self, has_offered_all: bool) -> Result<(), StoreError> {
+        self.observe_customers();
+        if !self.0.unwritten.lock().is_empty() {
+            self.write().await?;
+        }
+        let rest = async {
+            self.write().await?;
+            self.write_mark((!has_offered_all).then_some(0)).await
+        };
+        if let Err(error) = timeout(BRIEF_TIMEOUT, Box::pin(rest))
+            .await
+            .unwrap_or(Err(StoreError::TimedOut))
+        {
+            let error = error_chain(&error);
+            tracing::warn!(%error, "cannot tell the store that this generator has stopped; reports of usage wait up to a day for its next start");
+        }
+        Ok(())
     }
 
     /// Writes all that was offered. Cancel-safe.
@@ -261,16 +369,21 @@ impl UsageStore {
         written
     }
 
-    /// Writes a batch if the store lacks usage of a tenant. Cancel-safe.
+    /// Writes a batch if the store lacks usage or the plan of a tenant that is being deleted. Cancel-safe.
     ///
     /// # Errors
     ///
     /// If the store still lacks usage of this tenant, after at most ten seconds.
     pub async fn write_for(&self, tenant: &TenantId) -> Result<(), StoreError> {
-        if self.unwritten_days(tenant).is_empty() {
-            return Ok(());
-        }
-        let written = timeout(DELETION_TIMEOUT, self.write()).await;
+        self.observe_plan(tenant, self.today(), true);
+        let has_plan =
+            (self.0.plans.lock().unwritten.values()).any(|it| it.0.contains_key(tenant.as_str()));
+        let limit = match self.unwritten_days(tenant).is_empty() {
+            false => DELETION_TIMEOUT,
+            true if has_plan => BRIEF_TIMEOUT,
+            true => return Ok(()),
+        };
+        let written = timeout(limit, self.write()).await;
         if self.unwritten_days(tenant).is_empty() {
             return Ok(());
         }
@@ -279,13 +392,20 @@ impl UsageStore {
 
     async fn write_batch(&self) -> Result<(), StoreError> {
         let batch = self.0.unwritten.lock().clone();
-        if batch.is_empty() {
+        let plans = self.0.plans.lock().unwritten.clone();
+        if batch.is_empty() && plans.is_empty() {
             return Ok(());
         }
         // The states of these tallies may be gone before the store responds.
         self.save_unwritten().await;
         self.0.store.check_shared()?;
         let mut result = Ok(());
+        for (name, plans) in plans {
+            match Box::pin(self.write_plans(&name, plans)).await {
+                Err(error @ StoreError::Record(_)) => result = Err(error),
+                written => written?,
+            }
+        }
         for (day, tallies) in batch {
             match Box::pin(self.write_day(day, tallies)).await {
                 // A damaged object must not hold back other days.
@@ -318,22 +438,53 @@ impl UsageStore {
 
     /// Raises the rows of an object, and returns all its rows.
     async fn merge(&self, name: &str, rows: &Table) -> Result<Table, StoreError> {
-        let key = key(name)?;
+        let rows = rows.clone();
+        let missing = || table_of(&self.0.store, name, None);
+        self.update_or(name, missing, move |table| raise_table(table, rows.clone()))
+            .await
+    }
+
+    async fn update<T>(
+        &self,
+        name: &str,
+        change: impl Fn(&mut T) + Send + Sync + 'static,
+    ) -> Result<T, StoreError>
+    where
+        T: Serialize + DeserializeOwned + Default + Send + 'static,
+    {
+        Box::pin(self.update_or(name, || read(None), change)).await
+    }
+
+    /// Changes an object with a conditional write, and returns its content. A new one starts with that of `missing`.
+    async fn update_or<T, F>(
+        &self,
+        name: &str,
+        missing: impl Fn() -> F,
+        change: impl Fn(&mut T) + Send + Sync + 'static,
+    ) -> Result<T, StoreError>
+    where
+        T: Serialize + DeserializeOwned + Default + Send + 'static,
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        let (key, change) = (key(name)?, Arc::new(change));
         for attempt in 0..PATCH_ATTEMPTS {
             back_off(attempt).await;
             let stored = self.0.store.get(&key).await?;
-            let mut table = table_of(&self.0.store, name, stored.as_ref()).await?;
-            let rows = rows.clone();
-            let (bytes, table) = blocking(move || {
-                raise_table(&mut table, rows);
-                Ok((encode(&table)?, table))
+            let mut content = match &stored {
+                Some(stored) => read(Some(stored)).await?,
+                None => missing().await?,
+            };
+            let change = Arc::clone(&change);
+            let (bytes, content) = blocking(move || {
+                change(&mut content);
+                Ok((encode(&content)?, content))
             })
             .await?;
             if stored.as_ref().is_some_and(|it| it.bytes == bytes) {
-                return Ok(table);
+                return Ok(content);
             }
             match self.0.store.put(&key, stored.as_ref(), bytes.into()).await {
-                Ok(()) => return Ok(table),
+                Ok(()) => return Ok(content),
                 Err(PutError::Changed) => {}
                 Err(PutError::Store(error)) => return Err(error),
             }
@@ -348,13 +499,10 @@ impl UsageStore {
             // Rotated first, so that the saved tallies include all lines of that file.
             let rotated = inner.journal.rotate();
             let unwritten = inner.unwritten.lock().clone();
-            let saved = match unwritten.is_empty() {
-                true => durable_files::remove_file(&storage.join(UNWRITTEN)),
-                false => durable_files::replace(&storage, UNWRITTEN, &encode(&unwritten)?),
-            };
-            saved
-                .and_then(|()| durable_files::remove_file(&rotated))
-                .map_err(file_error)
+            save(&storage, UNWRITTEN, &unwritten)?;
+            durable_files::remove_file(&rotated).map_err(|it| file_error(UNWRITTEN, it))?;
+            let plans = inner.plans.lock().unwritten.clone();
+            save(&storage, UNWRITTEN_PLANS, &plans)
         });
         if let Err(error) = saved.await {
             let error = error_chain(&error);
@@ -379,79 +527,36 @@ impl UsageStore {
         }
         Ok(())
     }
-
-    fn reading(&self, month: Month) -> Reading {
-        let mut cached = self.0.cached.lock();
-        cached.retain(|_, (start, reading)| match reading.peek() {
-            None => start.elapsed() < MINUTE,
-            Some((Ok(_), _)) => start.elapsed() < self.0.interval.min(MINUTE),
-            Some((Err(_), end)) => end.elapsed() < FAILURE_LIFETIME,
-        });
-        let (_, reading) = cached.entry(month).or_insert_with(|| {
-            let store = self.0.store.clone();
-            let reading = async move {
-                let table = read_month(&store, month).await;
-                (table.map(Arc::new).map_err(Arc::new), Instant::now())
-            };
-            (Instant::now(), reading.boxed().shared())
-        });
-        reading.clone()
-    }
-
-    /// Returns the usage of all tenants in a month.
-    ///
-    /// # Errors
-    ///
-    /// If the store fails.
-    pub async fn of_month(&self, month: Month) -> Result<UsageResponse, StoreError> {
-        self.0.store.check_shared()?;
-        let tenants = read_month(&self.0.store, month).await?.into_iter();
-        Ok(UsageResponse {
-            month: month.to_string(),
-            tenants: tenants
-                .map(|(tenant, rows)| TenantUsage {
-                    tenant,
-                    usage: sum(&rows),
-                })
-                .collect(),
-        })
-    }
-
-    /// Returns the days of one tenant, as the store had them at most a minute ago. Leaves out those that have ended
-    /// by `since_ms`, in milliseconds since the Unix epoch. Cancel-safe.
-    ///
-    /// # Errors
-    ///
-    /// If the store fails.
-    pub async fn of_tenant(
-        &self,
-        tenant: &TenantId,
-        month: Month,
-        since_ms: u64,
-    ) -> Result<TenantUsageResponse, Arc<StoreError>> {
-        self.0.store.check_shared().map_err(Arc::new)?;
-        let table = self.reading(month).await.0?;
-        let mut rows = table.get(tenant.as_str()).cloned().unwrap_or_default();
-        rows.retain(|row| row[0] >= since_ms / 1_000 / u64::from(DAY_SECONDS));
-        Ok(TenantUsageResponse {
-            tenant: tenant.to_string(),
-            month: month.to_string(),
-            usage: sum(&rows),
-            days: rows
-                .into_iter()
-                .map(|row| DayUsage {
-                    date: date(row[0]),
-                    usage: sum(&[row]),
-                })
-                .collect(),
-        })
-    }
 }
 
-async fn read_month(store: &Store, month: Month) -> Result<Table, StoreError> {
-    let name = month.to_string();
-    let stored = Box::pin(store.get(&key(&name)?)).await?;
-    table_of(store, &name, stored.as_ref()).await
+fn load<T: DeserializeOwned + Default>(storage: &Path, file: &str) -> T {
+    durable_files::if_found(std::fs::read(storage.join(file)))
+        .map_err(|error| file_error(file, error))
+        .and_then(|bytes| decode(bytes.as_deref()))
+        .unwrap_or_else(|error| {
+            let error = error_chain(&error);
+            tracing::error!(%error, file, "cannot read unwritten usage, so reports may lack it");
+            T::default()
+        })
+}
+
+fn save(
+    storage: &Path,
+    file: &str,
+    content: &BTreeMap<impl Serialize, impl Serialize>,
+) -> Result<(), StoreError> {
+    let saved = match content.is_empty() {
+        true => durable_files::remove_file(&storage.join(file)),
+        false => durable_files::replace(storage, file, &encode(content)?),
+    };
+    saved.map_err(|error| file_error(file, error))
+}
+
+async fn fetch<T: DeserializeOwned + Default + Send + 'static>(
+    store: &Store,
+    name: &str,
+) -> Result<T, StoreError> {
+    read(Box::pin(store.get(&key(name)?)).await?.as_ref()).await
 }
 
 /// Decodes the object of a day or a month. A missing month is added up from its days, so deleting a damaged one
@@ -463,7 +568,9 @@ async fn table_of(store: &Store, name: &str, stored: Option<&Stored>) -> Result<
     }
 }
 
-async fn read(stored: Option<&Stored>) -> Result<Table, StoreError> {
+async fn read<T: DeserializeOwned + Default + Send + 'static>(
+    stored: Option<&Stored>,
+) -> Result<T, StoreError> {
     let bytes = stored.map(|it| it.bytes.clone());
     blocking(move || decode(bytes.as_deref())).await
 }
@@ -474,7 +581,7 @@ async fn add_up_days(store: &Store, month: Month) -> Result<Table, StoreError> {
         let Some(day) = parse_day(key.as_str()).filter(|day| Month::of_day(*day) == month) else {
             continue;
         };
-        let tallies = match read(store.get(&key).await?.as_ref()).await {
+        let tallies: Table = match read(store.get(&key).await?.as_ref()).await {
             // A damaged day must not hold back the others.
             Err(error @ StoreError::Record(_)) => {
                 tracing::error!(%error, day = %key, "cannot read the usage of a day, so its month lacks it; restore the object of the day, then delete that of the month");
@@ -573,9 +680,9 @@ fn invalid(why: impl std::fmt::Display) -> StoreError {
     StoreError::Record(format!("of usage is invalid: {why}"))
 }
 
-fn file_error(source: std::io::Error) -> StoreError {
+fn file_error(file: &str, source: std::io::Error) -> StoreError {
     StoreError::File {
-        path: UNWRITTEN.to_owned(),
+        path: file.to_owned(),
         source,
     }
 }

@@ -226,7 +226,7 @@ impl Process {
                 generator.stop();
             }
             // The receiver is gone if the deadline has passed.
-            let _ = collected_sender.send(());
+            let _ = collected_sender.send(generator.has_offered_all_usage());
             match homes {
                 Some(homes) if is_permanent => {
                     let _ = counts_sender.send(homes.save_if_needed(std::time::Instant::now()));
@@ -239,7 +239,9 @@ impl Process {
             .groups
             .background
             .run_on_thread("final-collection", collect);
-        if timeout(before_closing(), collected).await.is_err() {
+        let collected = timeout(before_closing(), collected).await;
+        let has_offered_all = matches!(collected, Ok(Ok(true)));
+        if collected.is_err() {
             tracing::error!("the last collection did not finish in time; its samples are lost");
         }
         let patience = match is_permanent {
@@ -250,8 +252,10 @@ impl Process {
         let flushed = local_generator
             .remote_write
             .flush(patience.min(self.limits.flush));
-        let (unsent, has_usage) =
-            tokio::join!(flushed, write_usage(local_generator, before_closing() / 3));
+        let (unsent, has_usage) = tokio::join!(
+            flushed,
+            write_usage(local_generator, has_offered_all, before_closing() / 3)
+        );
         if unsent > 0 && !is_permanent {
             tracing::warn!(
                 samples = unsent,
@@ -292,11 +296,11 @@ impl Process {
 }
 
 /// Writes the last batch of usage. Returns whether a part of it stays in the data directory.
-async fn write_usage(role: &GeneratorRole, limit: Duration) -> bool {
+async fn write_usage(role: &GeneratorRole, has_offered_all: bool, limit: Duration) -> bool {
     let Some(usage) = &role.generator.dependencies().usage else {
         return false;
     };
-    let written = timeout(limit, usage.write()).await;
+    let written = timeout(limit, Box::pin(usage.close(has_offered_all))).await;
     let Err(error) = written.unwrap_or(Err(overrides::StoreError::TimedOut)) else {
         return false;
     };

@@ -10,7 +10,7 @@ use node::clock_monitor::ClockMonitor;
 use node::memory_limit;
 use node::push_services::NodePushService;
 use node::readiness::Readiness;
-use overrides::OVERRIDES_DIR;
+use overrides::{OVERRIDES_DIR, UsageSources};
 use server::NodeAuthentication;
 
 use super::common::Common;
@@ -99,9 +99,43 @@ impl Components {
         }
     }
 
+    fn usage_sources(&self, common: &Common<'_>) -> UsageSources {
+        let ring = common.cluster.as_ref().map(|it| &it.ring);
+        let view = ring.map(|it| it.view()).unwrap_or_default();
+        let shared = || (common.overrides.clone(), common.stored_layers.accounts());
+        let (listed, known, overrides) = (shared(), shared(), common.overrides.clone());
+        // The guard refers to the generator, and so to the store.
+        let guard = Arc::downgrade(&self.tenant_deletion.tenant_guard());
+        UsageSources {
+            node: ring.map_or_else(
+                || common.config.instance_id(),
+                |it| it.identity().id.to_string(),
+            ),
+            incarnation: ring.map_or(0, |it| it.identity().incarnation),
+            generators: Box::new(move || {
+                let placement = view.placement();
+                let generators = placement.members().iter().filter(|it| it.role.generates());
+                generators
+                    .map(|it| (it.id.to_string(), it.incarnation))
+                    .collect()
+            }),
+            customers: Box::new(move || [listed.0.tenants(), listed.1.tenants()].concat()),
+            is_customer: Box::new(move |it| known.0.has_tenant(it) || known.1.has(it)),
+            is_deleted: Box::new(move |it| {
+                guard
+                    .upgrade()
+                    .is_some_and(|guard| guard.deletion_time(it).is_some())
+            }),
+            plan: Box::new(move |it| overrides.plan_of(it)),
+        }
+    }
+
     /// Restores the state of the last run, then starts collections and the copying of recent spans. Nothing
     /// may be awaited after the restoring, because a signal would cancel the start and lose the series.
     pub(super) async fn resume(&self, common: &Common<'_>) {
+        if let Some(usage) = &common.stored_layers.usage {
+            usage.connect(self.usage_sources(common));
+        }
         let background = &common.background;
         if let Some(role) = self.mode.generator_role() {
             generator_role::restore(role, &self.tenant_deletion, &common.overrides, background)

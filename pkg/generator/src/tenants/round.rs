@@ -33,6 +33,8 @@ pub(crate) struct Round {
     positions: Bytes,
     /// The usage that becomes safe.
     usage: Vec<u8>,
+    /// The corrected time at which the round began, in milliseconds. Its state has all earlier counts.
+    began_ms: i64,
 }
 
 /// The answer to a scrape.
@@ -54,7 +56,7 @@ impl Round {
         kind: Option<CollectionKind>,
         scrapes: Vec<SyncSender<SafeState>>,
     ) -> Self {
-        let config = instance.config();
+        let (config, began_ms) = (instance.config(), instance.clock.corrected_millis());
         let scraped = instance.scrape_marks.scraped(instance.clock.unix_millis());
         instance.registry().note_scraped(scraped);
         let is_needed =
@@ -83,6 +85,7 @@ impl Round {
             },
             positions: Bytes::new(),
             usage: Vec::new(),
+            began_ms,
         }
     }
 
@@ -149,6 +152,7 @@ impl Round {
             instance
                 .metrics
                 .usage(Some(instance.usage.publish(&self.usage)));
+            instance.usage.note_offered(self.began_ms);
         }
         for samples in &self.samples {
             tenants.outlet.append(&tenant, instance, samples);

@@ -204,7 +204,16 @@ async fn check_history(seed: u64) {
             }
             _ => {}
         }
+        // The watermark passes a span only with its round.
+        clock.set(clock.unix_nanos() + HOUR / 3_600);
+        let counted_ms = clock.corrected_millis();
+        in_home.push(home.push(&clock));
+        clock.set(clock.unix_nanos() + HOUR / 3_600);
+        assert!(home.generator.usage_offered_until_ms(0) <= counted_ms);
+        assert!(!home.generator.has_offered_all_usage());
         state = home.round();
+        assert!(home.generator.usage_offered_until_ms(0) > counted_ms);
+        assert!(home.generator.has_offered_all_usage());
         safe.append(&mut in_home);
         if step % 10 > 0 {
             continue;

@@ -1,17 +1,20 @@
-//! Exports and imports the objects of days and months. An import is one more writer of the grow-only counters.
+//! Exports and imports the objects of days, months and plans. An import is one more writer, which merges as all do.
+//! The progress of generators is left out, because another installation has other generators.
 
 use document_store::{StoreError, blocking};
 
-use super::{Month, Table, UsageStore, decode, encode, key, parse_day, raise_table, read};
+use super::plans::{Plans, SUFFIX};
+use super::{Month, Table, UsageStore, decode, encode, fetch, key, parse_day, raise_table};
 use crate::error::{UserOverridesError, invalid};
 
 impl UsageStore {
-    /// Writes this node's usage, and lists the stored days and months. Cancel-safe.
+    /// Writes this node's usage, and lists the stored days, months and plans of months. Cancel-safe.
     ///
     /// # Errors
     ///
     /// If the store fails.
     pub async fn stored_dates(&self) -> Result<Vec<String>, StoreError> {
+        self.observe_customers();
         self.write().await?;
         let keys = self
             .0
@@ -20,7 +23,7 @@ impl UsageStore {
             .await?
             .into_iter()
             .map(|(key, _)| key.to_string());
-        let mut dates = Vec::from_iter(keys.filter(|key| is_date(key)));
+        let mut dates = Vec::from_iter(keys.filter(|key| is_date(key) || is_plans(key)));
         dates.sort_unstable();
         Ok(dates)
     }
@@ -31,7 +34,12 @@ impl UsageStore {
     ///
     /// If the store fails, or the object is damaged.
     pub async fn export(&self, date: &str) -> Result<String, StoreError> {
-        let table = self.stored_table(date).await?;
+        if is_plans(date) {
+            let plans: Plans = fetch(&self.0.store, date).await?;
+            return blocking(move || Ok(String::from_utf8_lossy(&encode(&plans)?).into_owned()))
+                .await;
+        }
+        let table: Table = fetch(&self.0.store, date).await?;
         blocking(move || Ok(String::from_utf8_lossy(&encode(&table)?).into_owned())).await
     }
 
@@ -46,6 +54,9 @@ impl UsageStore {
         content: &str,
         is_dry_run: bool,
     ) -> Result<bool, UserOverridesError> {
+        if is_plans(date) {
+            return Box::pin(self.import_plans(date, content, is_dry_run)).await;
+        }
         let table: Table = decode(Some(content.as_bytes()))
             .map_err(|error| invalid("content", error.to_string()))?;
         // Reports rely on valid ids, for example in CSV.
@@ -56,7 +67,7 @@ impl UsageStore {
             ));
         }
         let raise = async {
-            let stored = self.stored_table(date).await?;
+            let stored: Table = fetch(&self.0.store, date).await?;
             let mut raised = stored.clone();
             raise_table(&mut raised, table.clone());
             // An interrupted import may have written a day without its month, so equal days are written too.
@@ -74,9 +85,37 @@ impl UsageStore {
             .map_err(UserOverridesError::Unavailable)
     }
 
-    async fn stored_table(&self, date: &str) -> Result<Table, StoreError> {
-        read(self.0.store.get(&key(date)?).await?.as_ref()).await
+    async fn import_plans(
+        &self,
+        name: &str,
+        content: &str,
+        is_dry_run: bool,
+    ) -> Result<bool, UserOverridesError> {
+        let plans: Plans = decode(Some(content.as_bytes()))
+            .map_err(|error| invalid("content", error.to_string()))?;
+        if plans.0.keys().any(|tenant| key(tenant).is_err()) {
+            return Err(invalid(
+                "",
+                "the plans have an invalid tenant; export them again",
+            ));
+        }
+        let stored: Plans = fetch(&self.0.store, name)
+            .await
+            .map_err(UserOverridesError::Unavailable)?;
+        let mut merged = stored.clone();
+        merged.merge(&plans);
+        if !is_dry_run {
+            self.write_plans(name, plans)
+                .await
+                .map_err(UserOverridesError::Unavailable)?;
+            self.0.cached.lock().clear();
+        }
+        Ok(merged != stored)
     }
+}
+
+fn is_plans(name: &str) -> bool {
+    name.strip_suffix(SUFFIX).and_then(Month::parse).is_some()
 }
 
 fn is_date(text: &str) -> bool {

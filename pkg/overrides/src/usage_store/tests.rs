@@ -26,6 +26,23 @@ fn formats_are_stable_and_later_ones_are_rejected() {
     let bytes = encode(&days).unwrap();
     format(UNWRITTEN).check(1, &bytes).unwrap();
     assert_eq!(decode::<Days>(Some(bytes.as_slice())).unwrap(), days);
+    let mut plans = plans::Plans::default();
+    plans.add(
+        "acme",
+        plans::Observation {
+            is_customer: true,
+            since_ms: 5,
+            plan: "pro".to_owned(),
+        },
+        6,
+    );
+    format("usage-plans")
+        .check(1, &encode(&plans).unwrap())
+        .unwrap();
+    let unwritten = BTreeMap::from([("2026-01-plans", plans)]);
+    format(UNWRITTEN_PLANS)
+        .check(1, &encode(&unwritten).unwrap())
+        .unwrap();
     assert!(decode::<Table>(Some(br#"{"format":2,"usage":{}}"#.as_slice())).is_err());
 }
 
@@ -158,4 +175,112 @@ async fn damaged_day_is_reported_and_fails_only_its_tenants() {
     store.write_for(&acme).await.unwrap();
     assert!(store.write_for(&globex).await.is_err());
     assert!(store.0.failures.is_failing("write usage"));
+}
+
+/// The plan of the only customer; `None` after its deletion, when it has the plan `default`.
+type Plan = Arc<Mutex<Option<&'static str>>>;
+
+fn generator(root: &Path, node: usize, clock: &Clock, plan: &Plan) -> UsageStore {
+    let (mut shared, storage) = (StoreConfig::default(), root.join(node.to_string()));
+    shared.local.path = root.join("store");
+    for directory in [&storage, &shared.local.path] {
+        std::fs::create_dir_all(directory).unwrap();
+    }
+    let store = UsageStore::open(
+        &shared,
+        &storage,
+        MINUTE,
+        clock.clone(),
+        StoreFailures::default(),
+    )
+    .unwrap();
+    let [listed, known, plan] = [plan; 3].map(Arc::clone);
+    store.connect(UsageSources {
+        node: node.to_string(),
+        incarnation: 1,
+        generators: Box::new(|| Vec::from_iter((0..2).map(|it| (it.to_string(), 1)))),
+        customers: Box::new(move || Vec::from_iter(listed.lock().map(|_| TenantId::single()))),
+        is_customer: Box::new(move |_| known.lock().is_some()),
+        is_deleted: Box::new(|_| false),
+        plan: Box::new(move |_| Some(plan.lock().unwrap_or("default").to_owned())),
+    });
+    store
+}
+
+#[tokio::test]
+async fn forall_changes_and_deletions_a_backup_has_the_last_plan_of_each_day() {
+    let (mut random, root) = (StdRng::seed_from_u64(1), tempfile::tempdir().unwrap());
+    let (clock, plan, tenant) = (Clock::manual(0), Plan::default(), TenantId::single());
+    let start = |node| generator(root.path(), node, &clock, &plan);
+    let (mut nodes, mut want) = ([start(0), start(1)], BTreeMap::new());
+    for step in 0..150 {
+        clock.set(step * 8 * 3_600_000_000_000);
+        let (node, day) = (random.random_range(0..2), nodes[0].today());
+        let present = [None, Some("free"), Some("pro"), *plan.lock()][random.random_range(0..4)];
+        *plan.lock() = present;
+        nodes.iter().for_each(UsageStore::observe_customers);
+        want.extend(present.map(|it| (day, it.to_owned())));
+        match random.random_range(0..8) {
+            0 => nodes[node].write().await.unwrap(),
+            1 => {
+                nodes[node].save_unwritten().await;
+                nodes[node] = start(node);
+            }
+            // February has no usage.
+            2..5 if day < 31 => {
+                nodes[node].offer(&tenant, day, step, Usage::default());
+                want.entry(day).or_insert_with(|| "default".to_owned());
+            }
+            _ => {}
+        }
+    }
+    nodes[1].write().await.unwrap();
+    let target = open(root.path(), 60);
+    for name in nodes[0].stored_dates().await.unwrap() {
+        let content = nodes[0].export(&name).await.unwrap();
+        target.import(&name, &content, false).await.unwrap();
+        assert!(!target.import(&name, &content, true).await.unwrap());
+    }
+    let mut got = BTreeMap::new();
+    for (month, with_usage) in [(Month::of_day(0), 1), (Month::of_day(31), 0)] {
+        assert_eq!(
+            target.of_month(month).await.unwrap().tenants.len(),
+            with_usage
+        );
+        for period in &target.report(month, true).await.unwrap().tenants[0].plans {
+            let days = parse_day(&period.first_day).unwrap()..=parse_day(&period.last_day).unwrap();
+            got.extend(days.map(|day| (day, period.plan.clone())));
+        }
+        for day in target.of_tenant(&tenant, month, 0).await.unwrap().days {
+            assert_eq!(day.plan.as_ref(), want.get(&parse_day(&day.date).unwrap()));
+        }
+    }
+    assert_eq!(got, want);
+}
+
+#[tokio::test]
+async fn month_is_final_only_when_each_generator_has_written_it() {
+    let (root, clock) = (
+        tempfile::tempdir().unwrap(),
+        Clock::manual(32 * DAY_MS * 1_000_000),
+    );
+    let [first, second] = [0, 1].map(|node| generator(root.path(), node, &clock, &Plan::default()));
+    first.write_until(32 * DAY_MS).await.unwrap();
+    second.offer(&TenantId::single(), 30, 1, Usage::default());
+    damage(&second, "1970-01-31").await;
+    assert!(second.write_until(32 * DAY_MS).await.is_err());
+    let report = first.of_month(Month::of_day(0)).await.unwrap();
+    assert_eq!(report.completeness, api::usage::Completeness::default());
+    assert_eq!(report.missing[0].node, "1");
+
+    second
+        .0
+        .store
+        .remove(&key("1970-01-31").unwrap())
+        .await
+        .unwrap();
+    second.close(true).await.unwrap();
+    let report = first.of_month(Month::of_day(0)).await.unwrap();
+    assert!(report.completeness.is_final && report.missing.is_empty());
+    assert_eq!(report.completeness.until.unwrap(), "1970-02-01T00:00:00Z");
 }

@@ -1,6 +1,6 @@
 //! The usage of the month, as a bar chart of the spans of each day.
 
-use api::usage::{DayUsage, TenantUsageResponse};
+use api::usage::{DayUsage, PlanPeriod, TenantUsageResponse};
 use maud::{Markup, html};
 
 use crate::format::{bytes, counted, exact};
@@ -31,14 +31,15 @@ fn chart(month: &TenantUsageResponse) -> Markup {
         let left = 10 * dates.iter().position(|date| *date == day.date).unwrap_or(0) + 1;
         let height = day.usage.spans.saturating_mul(100).div_ceil(most.max(1));
         html! {
-            rect x=(left) y=(100 - height) width="8" height=(height) { title { (day.date) ": " (counted(day.usage.spans, "span")) } }
+            rect x=(left) y=(100 - height) width="8" height=(height) { title { (day.date) ": " (counted(day.usage.spans, "span")) @if let Some(plan) = &day.plan { ", plan " (plan) } } }
         }
     };
     html! {
         p {
             strong { (counted(month.usage.spans, "span")) } ", " (bytes(month.usage.bytes as f64))
             ", at most " (exact(month.usage.max_series)) " series. "
-            span.dim { "The last hour can be missing." }
+            @if month.plans.len() > 1 { "Plans: " (PlanPeriod::describe(&month.plans)) ". " }
+            span.dim { (month.completeness.describe()) }
         }
         div.month-axis { span { "Spans per day (UTC)" } span { "highest: " (exact(most)) } }
         svg.month viewBox=(format!("0 0 {} 100", 10 * dates.len())) preserveAspectRatio="none" role="img" aria-label="Spans per day" {

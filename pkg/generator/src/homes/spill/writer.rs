@@ -158,6 +158,12 @@ impl Homes {
         self.state.spills.unsaved_spans.load(Ordering::Relaxed)
     }
 
+    /// Returns whether any states or increments have spans that are neither in samples nor at a home.
+    pub(crate) fn has_unwritten_spans(&self) -> bool {
+        let view = self.state.voter.view();
+        (self.entries().iter()).any(|(_, entry)| entry.lock().machine.unwritten_spans(&view) > 0)
+    }
+
     /// Returns the directories with a spill file.
     pub(crate) fn spill_directories(&self) -> BTreeSet<PathBuf> {
         let directory =
