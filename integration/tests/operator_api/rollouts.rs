@@ -1,5 +1,6 @@
 //! Changes of many tenants with `spanmillctl`.
 
+use std::cell::Cell;
 use std::fs;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ async fn start() -> anyhow::Result<(Spanmill, NamedTempFile)> {
     ))
 }
 
-/// Runs `steps` while the tenants `t0`, `t1` and so on send spans.
+/// Runs `steps` while the tenants `t0`, `t1` and so on send spans, and checks that all spans arrive.
 async fn under_load(
     spanmill: &Spanmill,
     tenants: usize,
@@ -49,20 +50,48 @@ async fn under_load(
         anyhow::Ok(())
     };
     round().await?;
+    let (is_done, mut sent) = (Cell::new(false), 100);
     let load = async {
-        loop {
+        while !is_done.get() {
             round().await?;
+            sent += 100;
         }
+        anyhow::Ok(())
     };
-    tokio::select! {
-        result = steps => result,
-        result = load => result,
-    }
+    tokio::try_join!(load, async { steps.await.map(|()| is_done.set(true)) })?;
+    eventually("all spans to be counted", || async {
+        for status in statuses(&spanmill.admin("")).await? {
+            ensure!(status["spans"]["total"] == sent, "{sent}: {status}");
+        }
+        Ok(())
+    })
+    .await
+}
+
+async fn statuses(url: &str) -> anyhow::Result<Vec<Value>> {
+    let mut list = json_of(client().get(format!("{url}/api/v1/tenants?limit=1000"))).await?;
+    Ok(serde_json::from_value(list["tenants"].take())?)
 }
 
 async fn stored(url: &str, tenant: &str) -> anyhow::Result<Value> {
     let request = client().get(format!("{url}/api/v1/tenants/{tenant}/overrides"));
     Ok(json_of(request).await?["settings"].take())
+}
+
+/// Waits until each tenant has the limit on series for its number.
+async fn limits_are(url: &str, want: fn(usize) -> u64) -> anyhow::Result<()> {
+    eventually("the limits to be in force", || async {
+        for status in statuses(url).await? {
+            let index = status["tenant"]
+                .as_str()
+                .unwrap()
+                .trim_start_matches('t')
+                .parse()?;
+            ensure!(status["series"]["limit"] == want(index), "{status}");
+        }
+        Ok(())
+    })
+    .await
 }
 
 async fn fails(url: &str, arguments: &str, part: &str) {
@@ -71,7 +100,8 @@ async fn fails(url: &str, arguments: &str, part: &str) {
 }
 
 #[tokio::test]
-async fn undo_for_500_tenants_keeps_the_plans_that_changed_meanwhile() -> anyhow::Result<()> {
+async fn undo_for_five_hundred_tenants_keeps_the_plans_that_changed_meanwhile() -> anyhow::Result<()>
+{
     let (spanmill, _file) = start().await?;
     let url = spanmill.admin("");
     let steps = async {
@@ -79,26 +109,30 @@ async fn undo_for_500_tenants_keeps_the_plans_that_changed_meanwhile() -> anyhow
         fails(&url, set, "Tenants to change: 500.").await;
         let mut changed = Vec::new();
         for (percent, upgraded) in [(20, 0..10), (100, 10..20)] {
-            let report = control(&url, &format!("{set} --percent {percent} --yes --json")).await?;
-            changed.push(
-                serde_json::from_str::<Value>(&report)?["results"]
-                    .as_array()
-                    .unwrap()
-                    .len(),
-            );
-            for index in upgraded {
-                control(&url, &format!("overrides set --plan pro --tenant t{index}")).await?;
-            }
+            let step = format!("{set} --percent {percent} --yes --json");
+            let billing = async {
+                for index in upgraded {
+                    control(&url, &format!("overrides set --plan pro --tenant t{index}")).await?;
+                    tokio::time::sleep(Duration::from_millis(300)).await;
+                }
+                anyhow::Ok(())
+            };
+            let (report, ()) = tokio::try_join!(control(&url, &step), billing)?;
+            let report: Value = serde_json::from_str(&report)?;
+            changed.push(report["results"].as_array().unwrap().len());
         }
+        limits_are(&url, |_| 700).await?;
         assert!(
             (60..140).contains(&changed[0]) && changed[0] + changed[1] == 500,
             "{changed:?}"
         );
-        control(
-            &url,
-            "overrides set metrics_generator.max_active_series=800 --tenant t20",
-        )
-        .await?;
+        for later in [
+            "metrics_generator.max_cardinality_per_label=50 --name second --all-tenants --watch 1s --yes",
+            "--plan pro --tenant t21",
+            "metrics_generator.max_active_series=800 --tenant t20",
+        ] {
+            control(&url, &format!("overrides set {later}")).await?;
+        }
         let undone = control(&url, "overrides undo more --all-tenants").await?;
         assert!(
             undone.contains("t20:\nconflict")
@@ -106,14 +140,20 @@ async fn undo_for_500_tenants_keeps_the_plans_that_changed_meanwhile() -> anyhow
             "{undone}"
         );
         for index in 0..500 {
-            let want = match index {
-                0..20 => json!({"plan": "pro"}),
+            let mut want = match index {
+                0..20 | 21 => json!({"plan": "pro"}),
                 20 => json!({"metrics_generator": {"max_active_series": 800}}),
                 _ => json!({}),
             };
+            want["metrics_generator"]["max_cardinality_per_label"] = json!(50);
             assert_eq!(stored(&url, &format!("t{index}")).await?, want, "t{index}");
         }
-        Ok(())
+        limits_are(&url, |index| match index {
+            0..20 | 21 => 9_000,
+            20 => 800,
+            _ => 500,
+        })
+        .await
     };
     under_load(&spanmill, 500, Box::pin(steps)).await
 }
@@ -138,6 +178,24 @@ async fn harmful_change_stops_after_the_first_wave_also_when_it_is_repeated() ->
 }
 
 #[tokio::test]
+async fn loss_of_some_metrics_stops_a_change_unless_it_is_intended() -> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let url = spanmill.admin("");
+    let set = |change: &str| {
+        format!("overrides set metrics_generator.{change} --all-tenants --watch 3s --yes")
+    };
+    let steps = async {
+        let fewer = set("processors=[span-metrics-size] --name fewer");
+        fails(&url, &fewer, "no span-metrics-count; if that is intended").await;
+        control(&url, &format!("{fewer} --fewer-metrics")).await?;
+        let off = set("disable_collection=true --name off --fewer-metrics");
+        fails(&url, &off, "no collection").await;
+        Ok(())
+    };
+    under_load(&spanmill, 6, Box::pin(steps)).await
+}
+
+#[tokio::test]
 async fn file_is_applied_only_if_it_is_valid_and_removes_only_when_asked() -> anyhow::Result<()> {
     let (spanmill, _file) = start().await?;
     let (url, file) = (spanmill.admin(""), NamedTempFile::new()?);
@@ -149,6 +207,8 @@ async fn file_is_applied_only_if_it_is_valid_and_removes_only_when_asked() -> an
     fails(&url, &diff, "New tenants: a, b").await;
     control(&url, &apply).await?;
     control(&url, &diff).await?;
+    fs::write(&file, "tenants: {A: {}}")?;
+    fails(&url, &apply, "only in letter case").await;
     fs::write(&file, "tenants: {a: {}}")?;
     for (command, want) in [(apply, json!({"plan": "pro"})), (prune, json!({}))] {
         control(&url, &command).await?;

@@ -13,6 +13,9 @@ pub struct TenantCondition {
     /// The filters and relabelling rules that cost it metrics now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub harmful_rules: Vec<HarmfulRules>,
+    /// Whether `disable_collection` is on, so that its series get no samples.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_collection_disabled: bool,
 }
 
 /// Rules of one processor or destination that cost a tenant metrics.

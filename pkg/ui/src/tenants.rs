@@ -239,7 +239,7 @@ mod tests {
                     ..LimitUse::default()
                 }],
                 delivery: DeliveryState::Failing,
-                harmful_rules: Vec::new(),
+                ..TenantCondition::default()
             }),
             series: CountAndLimit {
                 active: 1_000,

@@ -47,6 +47,10 @@ pub(super) struct RolloutOptions {
         requires = "Selection"
     )]
     tolerate: usize,
+
+    /// The change is meant to remove a processor, or most spans or samples. The loss of all metrics still stops it
+    #[arg(long, requires = "Selection")]
+    fewer_metrics: bool,
 }
 
 struct Rollout<'a> {
@@ -243,9 +247,11 @@ impl Rollout<'_> {
                 self.changed.len(),
                 humantime::format_duration(watch)
             ));
+            // Counts from before the end of the wave would dilute its effect.
+            self.listing = Listing::read(self.client).await?;
             tokio::time::sleep(watch).await;
         }
-        self.listing = Listing::read(self.client).await?;
+        let start = std::mem::replace(&mut self.listing, Listing::read(self.client).await?);
         if watch.is_zero() {
             return Ok(());
         }
@@ -256,15 +262,18 @@ impl Rollout<'_> {
             some_of(&silent)
         );
         for (tenant, before) in &self.changed {
-            let new = self
-                .listing
-                .tenants
-                .get(tenant)
-                .map(|it| Symptoms::of(it).since(before));
-            if let Some(new) = new.filter(|it| !it.is_empty()) {
-                self.report
-                    .problems
-                    .insert(tenant.clone(), format!("since the change: {new}"));
+            let Some(now) = self.listing.tenants.get(tenant) else {
+                continue;
+            };
+            let mut new = Symptoms::of(now).since(before);
+            let mut advice = "";
+            if new.is_empty() && !self.options.fewer_metrics {
+                new = before.losses(start.tenants.get(tenant).unwrap_or(now), now);
+                advice = "; if that is intended, add --fewer-metrics";
+            }
+            if !new.is_empty() {
+                let problem = format!("since the change: {}{advice}", new.join(", "));
+                self.report.problems.insert(tenant.clone(), problem);
             }
         }
         self.check_tolerance()

@@ -32,7 +32,7 @@ pub(super) struct Selection {
     #[arg(long, value_name = "IDS", conflicts_with = "tenants_file")]
     tenants: Option<String>,
 
-    /// Select the tenants in a file, one on each line
+    /// Select the tenants in a file: one on each line, or the column `tenant` of a table in CSV
     #[arg(long, value_name = "FILE")]
     tenants_file: Option<PathBuf>,
 
@@ -58,8 +58,11 @@ impl Selection {
     pub(super) fn resolve(&self, listing: &Listing) -> anyhow::Result<BTreeSet<String>> {
         let mut ids = match (&self.tenants, &self.tenants_file) {
             (Some(text), _) => parse_list(text).context("--tenants")?,
-            (None, Some(file)) => parse_list(&settings::read_text(file)?)
-                .with_context(|| file.display().to_string())?,
+            (None, Some(file)) => {
+                let text = settings::read_text(file)?;
+                let list = tenant_column(&text, listing).unwrap_or(text);
+                parse_list(&list).with_context(|| file.display().to_string())?
+            }
             (None, None) => listing.tenants.keys().cloned().collect(),
         };
         let unknown = Vec::from_iter(ids.iter().filter(|id| !listing.tenants.contains_key(*id)));
@@ -123,13 +126,60 @@ fn parse_percent(text: &str) -> Result<u64, &'static str> {
         .ok_or("must be a whole number from 1 to 100")
 }
 
+/// Returns the cells below the heading `tenant`, one on each line; `None` if the text is no such table.
+fn tenant_column(text: &str, listing: &Listing) -> Option<String> {
+    // A single quotation mark would hide all later rows. As a plain list, the text gets an error instead.
+    if !text.matches('"').count().is_multiple_of(2) {
+        return None;
+    }
+    let rows = split_unquoted(text.trim_start_matches('\u{feff}'), &['\n', '\r']);
+    let mut rows = rows
+        .into_iter()
+        .filter(|it| !it.trim().is_empty() && !it.starts_with('#'));
+    let heading = rows.next()?;
+    // With semicolons or tabs, a comma can be part of a number.
+    let separator = ['\t', ';']
+        .into_iter()
+        .find(|it| heading.contains(*it))
+        .unwrap_or(',');
+    let cells = |row| {
+        split_unquoted(row, &[separator])
+            .into_iter()
+            .map(|it| it.trim_matches([' ', '"']))
+    };
+    let is_known = |id: &str| listing.tenants.contains_key(id);
+    let column =
+        cells(heading).position(|it| it.eq_ignore_ascii_case("tenant") && !is_known(it))?;
+    // The report of usage has an apostrophe before ids such as 007.
+    let ids = rows.filter_map(|row| cells(row).nth(column));
+    let ids = ids.map(|id| {
+        id.strip_prefix('\'')
+            .filter(|_| !is_known(id))
+            .unwrap_or(id)
+    });
+    Some(Vec::from_iter(ids).join("\n"))
+}
+
+fn split_unquoted<'a>(text: &'a str, separators: &[char]) -> Vec<&'a str> {
+    let mut is_quoted = false;
+    let is_separator = |it: char| {
+        is_quoted ^= it == '"';
+        !is_quoted && separators.contains(&it)
+    };
+    text.split(is_separator).collect()
+}
+
 /// Parses ids as editors and spreadsheets save them. No id can contain one of the separators.
 fn parse_list(text: &str) -> anyhow::Result<BTreeSet<String>> {
     let lines = text
         .split(['\n', '\r'])
-        .filter_map(|line| line.split('#').next());
+        .filter_map(|line| line.split('#').next())
+        .map(|line| {
+            line.trim_start_matches([' ', '\u{feff}'])
+                .trim_start_matches("- ")
+        });
     lines
-        .flat_map(|line| line.split(|it: char| it.is_whitespace() || ",;\"\u{feff}".contains(it)))
+        .flat_map(|line| line.split(|it: char| it.is_whitespace() || ",;[]\"\u{feff}".contains(it)))
         .filter(|id| !id.is_empty())
         .map(|id| {
             Ok(TenantId::parse(id)
@@ -161,6 +211,21 @@ mod tests {
         let saved = parse_list("\u{feff}a\r\n\r\n\"b\";c,,\ta # x\rd");
         assert_eq!(Vec::from_iter(saved.unwrap()), ["a", "b", "c", "d"]);
         assert_eq!(parse_list("a b/c").unwrap_err().to_string(), "\"b/c\"");
+    }
+
+    #[test]
+    fn tables_and_lists_of_other_programs_select_their_ids() {
+        for text in [
+            "tenant,spans\r\n'007,5\r\na,6\r\n",
+            "\u{feff}Price;\"Tenant\"\r\n1,5;007\r\n;\r\n\"x;\ny\";\"a\"",
+            "TENANT\n007\na",
+            "[\"007\", \"a\"]",
+            "\u{feff}- 007\n  - a",
+        ] {
+            let list = tenant_column(text, &Listing::default());
+            let ids = parse_list(list.as_deref().unwrap_or(text)).unwrap();
+            assert_eq!(Vec::from_iter(ids), ["007", "a"], "{text}");
+        }
     }
 
     #[test]

@@ -6,12 +6,19 @@
 use std::collections::BTreeSet;
 
 use api::condition::{DeliveryState, LimitState};
+use api::processors::{DiscardReason, Processor};
 use api::tenants::TenantResponse;
 
 /// The text between a comment and the symptoms.
 const MARK: &str = "[before: ";
 
-/// The symptoms of a tenant, in words.
+/// The start of the items that say what a tenant has: a processor, or the percentage that passes some rules.
+const HAS: &str = "has ";
+
+/// The number of spans or samples from which a percentage is more than chance.
+const MIN_COUNT: u64 = 100;
+
+/// The symptoms of a tenant and the metrics that it has, in words.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Symptoms(BTreeSet<String>);
 
@@ -32,6 +39,7 @@ impl Symptoms {
         );
         for (is_found, text) in [
             (status.processors.is_empty(), "no processor"),
+            (condition.is_collection_disabled, "no collection"),
             (
                 status.spans.per_second > 0.0 && status.series.active == 0,
                 "no series",
@@ -47,7 +55,39 @@ impl Symptoms {
         ] {
             found.extend(is_found.then(|| text.to_owned()));
         }
+        found.extend(status.processors.iter().map(|it| format!("{HAS}{it}")));
+        for (what, all, removed) in counters(status) {
+            let kept = kept_percent(all, removed).filter(|it| *it < 100);
+            found.extend(kept.map(|kept| format!("{HAS}{what} {kept}%")));
+        }
         Self(found)
+    }
+
+    /// Lists the metrics that the tenant has lost since: those of a processor, or more than half of what passed its
+    /// rules. The rules are judged by the counts between `start` and `now`.
+    pub(super) fn losses(&self, start: &TenantResponse, now: &TenantResponse) -> Vec<String> {
+        let had = || self.0.iter().filter_map(|it| it.strip_prefix(HAS));
+        let present = Vec::from_iter(now.processors.iter().flat_map(|it| subprocessors(it)));
+        let processors = had()
+            .filter(|it| !it.ends_with('%'))
+            .flat_map(subprocessors);
+        let lost = processors.filter(|it| !present.contains(it));
+        let mut losses = Vec::from_iter(lost.map(|it| format!("no {it}")));
+        for ((what, all, removed), (_, old_all, old_removed)) in
+            counters(now).into_iter().zip(counters(start))
+        {
+            let before: u64 = had()
+                .find_map(|it| it.strip_prefix(what)?.trim_matches([' ', '%']).parse().ok())
+                .unwrap_or(100);
+            if let Some(kept) = kept_percent(
+                all.saturating_sub(old_all),
+                removed.saturating_sub(old_removed),
+            ) && 2 * kept < before
+            {
+                losses.push(format!("{kept}% of its {what} instead of {before}%"));
+            }
+        }
+        losses
     }
 
     /// Reads the symptoms at the end of a comment.
@@ -67,13 +107,66 @@ impl Symptoms {
         if self.0.is_empty() && !comment.contains(MARK) {
             return comment.to_owned();
         }
-        format!("{comment} {MARK}{}]", self.since(&Self::default()))
+        let items = Vec::from_iter(self.0.iter().map(String::as_str));
+        format!("{comment} {MARK}{}]", items.join(", "))
     }
 
     /// Lists the symptoms that are new.
-    pub(super) fn since(&self, before: &Self) -> String {
-        Vec::from_iter(self.0.difference(&before.0).map(String::as_str)).join(", ")
+    pub(super) fn since(&self, before: &Self) -> Vec<String> {
+        let new = self.0.difference(&before.0);
+        new.filter(|it| !it.starts_with(HAS)).cloned().collect()
     }
+}
+
+/// Returns for each kind of rules what it applies to, how many it has seen, and how many it has removed.
+fn counters(status: &TenantResponse) -> [(&'static str, u64, u64); 3] {
+    let filtered = |reason: DiscardReason| -> u64 {
+        let discards = status
+            .discards
+            .iter()
+            .filter(|it| it.reason == <&str>::from(reason));
+        discards.map(|it| it.spans).sum()
+    };
+    let destinations = || status.remote_write.iter().flat_map(|it| &it.destinations);
+    let sent: u64 = destinations().map(|it| it.sent_samples).sum();
+    let dropped: u64 = destinations()
+        .filter_map(|it| it.dropped_samples.get("relabelled"))
+        .sum();
+    let spans = status.spans.total;
+    [
+        (
+            "spans in span metrics",
+            spans,
+            filtered(DiscardReason::SpanMetricsFiltered),
+        ),
+        (
+            "spans in service graphs",
+            spans,
+            filtered(DiscardReason::ServiceGraphsFiltered),
+        ),
+        ("samples", sent + dropped, dropped),
+    ]
+}
+
+fn kept_percent(all: u64, removed: u64) -> Option<u64> {
+    (all >= MIN_COUNT).then(|| all.saturating_sub(removed).saturating_mul(100) / all)
+}
+
+/// Returns the parts of a processor, because replacing it by all of them loses nothing.
+fn subprocessors(name: &str) -> Vec<&str> {
+    let parts: &[Processor] = match name {
+        "span-metrics" => &[
+            Processor::SpanMetricsCount,
+            Processor::SpanMetricsLatency,
+            Processor::SpanMetricsSize,
+        ],
+        "service-graphs" => &[
+            Processor::ServiceGraphsRequest,
+            Processor::ServiceGraphsLatency,
+        ],
+        _ => return vec![name],
+    };
+    parts.iter().map(|it| <&'static str>::from(*it)).collect()
 }
 
 #[cfg(test)]
@@ -82,6 +175,54 @@ mod tests {
     use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
+
+    #[test]
+    fn forall_changes_a_loss_is_a_missing_processor_or_half_of_the_spans() {
+        // Each list of processors has a bit for each of its metrics.
+        let lists = [
+            ("span-metrics", 0b0111),
+            ("span-metrics-count", 0b0001),
+            ("span-metrics-count host-info", 0b1001),
+            (
+                "span-metrics-count span-metrics-latency span-metrics-size",
+                0b0111,
+            ),
+        ];
+        let status = |processors: &str, total: u64, kept: u64| TenantResponse {
+            processors: processors.split(' ').map(str::to_owned).collect(),
+            spans: api::tenants::TotalAndRate {
+                total,
+                per_second: 0.0,
+            },
+            discards: vec![api::tenants::DiscardedSpans {
+                reason: "span_metrics_filtered".to_owned(),
+                spans: total - kept,
+                ..Default::default()
+            }],
+            ..TenantResponse::default()
+        };
+        let mut random = StdRng::seed_from_u64(1);
+        for _ in 0..1_000 {
+            let [((old, had), kept), ((new, has), keeps)] = [(); 2].map(|()| {
+                (
+                    lists[random.random_range(0..4)],
+                    random.random_range(0..=100_u64),
+                )
+            });
+            let (start, now) = (
+                status(old, 1_000, 10 * kept),
+                status(new, 1_100, 10 * kept + keeps),
+            );
+            let before = Symptoms::in_comment(&Symptoms::of(&start).add_to(""));
+            let losses = before.losses(&start, &now);
+            assert_eq!(
+                losses.is_empty(),
+                had & has == had && 2 * keeps >= kept,
+                "{before:?} {losses:?}"
+            );
+            assert!(Symptoms::of(&now).since(&before).is_empty());
+        }
+    }
 
     #[test]
     fn forall_comments_the_symptoms_are_read_back() {

@@ -94,6 +94,15 @@ impl Args {
                 !deleted.contains_key(*tenant),
                 "was deleted; remove it from the file, or use \"spanmillctl tenant allow\""
             );
+            if !known.contains_key(*tenant)
+                && let Some(other) = known
+                    .keys()
+                    .find(|it| it.eq_ignore_ascii_case(tenant) && !declared.contains_key(*it))
+            {
+                bail!(
+                    "differs from the tenant {other} only in letter case; correct it, or put both into the file"
+                );
+            }
             let request = Request::operator(&overrides_path(tenant));
             client.send(&request).await?.parse::<OverridesResponse>()
         };
@@ -199,6 +208,7 @@ fn parse(name: &str, text: &str) -> anyhow::Result<BTreeMap<String, Value>> {
                 "{place}: settings for all tenants belong in the runtime file"
             );
             app::fill_blank_blocks(entry);
+            reject_grouped_digits(entry)?;
             let settings = match entry.to_json() {
                 Value::Null => Map::new(),
                 Value::Object(settings) => settings,
@@ -215,6 +225,19 @@ fn parse(name: &str, text: &str) -> anyhow::Result<BTreeMap<String, Value>> {
         "{name} has no tenants; expected for example tenants: {{acme: {{plan: pro}}}}"
     );
     Ok(declared)
+}
+
+/// Rejects a limit such as `20.000`. The server would get the number 20, and could not warn about its spelling.
+fn reject_grouped_digits(node: &settings::Node) -> anyhow::Result<()> {
+    if let Some(whole) = node.written_number().and_then(|it| it.strip_suffix(".000")) {
+        bail!(
+            "{}: {whole}.000 is ambiguous; write {whole} or {whole}000",
+            node.place()
+        );
+    }
+    node.entries()
+        .iter()
+        .try_for_each(|it| reject_grouped_digits(it.value()))
 }
 
 #[cfg(test)]
@@ -237,6 +260,7 @@ mod tests {
         for (text, want) in [
             ("", "has no tenants"),
             ("tenants: [a]", "has no tenants"),
+            ("tenants: {a: {b: {c: 20.000}}}", "write 20 or 20000"),
             ("plans: {}", "runtime file"),
             ("tenants: {'*': {}}", "runtime file"),
             ("tenants: {a: pro}", "expected settings"),
