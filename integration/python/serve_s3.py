@@ -1,6 +1,6 @@
 """An S3-compatible server with conditional writes and without credentials.
 
-usage: serve_s3.py PORT BUCKET [ADDRESS]
+usage: serve_s3.py PORT BUCKET
 
 It serves one request at a time, so that a condition still holds when its write happens.
 """
@@ -14,10 +14,10 @@ from werkzeug.serving import run_simple
 ACCOUNT = "123456789012"
 
 
-def main(port: str, bucket: str, address: str = "127.0.0.1"):
+def main(port: str, bucket: str):
     s3_backends[ACCOUNT]["aws"].create_bucket(bucket, "eu-west-1")
     application = DomainDispatcherApplication(create_backend_app)
-    run_simple(address, int(port), application, threaded=False)
+    run_simple("127.0.0.1", int(port), application, threaded=False)
 
 
 if __name__ == "__main__":

@@ -48,6 +48,9 @@ enum Command {
         /// Confirm the import, which also deletes the tenants that the backup has as deleted
         #[arg(long, required_unless_present = "dry_run")]
         yes: bool,
+        /// Import tenants without their settings if this installation rejects them, instead of importing nothing
+        #[arg(long)]
+        skip_invalid_settings: bool,
     },
 }
 
@@ -55,7 +58,12 @@ enum Command {
 pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<String> {
     match &args.command {
         Command::Export { file } => export(file, client).await,
-        Command::Import { file, dry_run, yes } => import(file, *dry_run || !yes, client).await,
+        Command::Import {
+            file,
+            dry_run,
+            yes,
+            skip_invalid_settings,
+        } => import(file, *dry_run || !yes, *skip_invalid_settings, client).await,
     }
 }
 
@@ -78,14 +86,20 @@ async fn export(file: &Path, client: &ApiClient) -> anyhow::Result<String> {
         .write(backup_file::encode(parts).as_bytes())
         .with_context(|| format!("cannot write {}", file.display()))?;
     let tenants = names.iter().filter(|it| it.starts_with("tenant/")).count();
+    let dates = names.iter().filter(|it| it.starts_with("usage/"));
     Ok(format!(
         "{}: {tenants} tenants, and usage of {} days and months\n",
         file.display(),
-        names.len() - tenants
+        dates.filter(|it| !it.ends_with("-plans")).count()
     ))
 }
 
-async fn import(file: &Path, is_dry_run: bool, client: &ApiClient) -> anyhow::Result<String> {
+async fn import(
+    file: &Path,
+    is_dry_run: bool,
+    skips_invalid: bool,
+    client: &ApiClient,
+) -> anyhow::Result<String> {
     let parts = backup_file::decode(&settings::read_text(file)?)
         .with_context(|| file.display().to_string())?;
     let send = async |verb: &str, dry_run: bool| {
@@ -95,6 +109,18 @@ async fn import(file: &Path, is_dry_run: bool, client: &ApiClient) -> anyhow::Re
         send_all::<_, ImportResponse>(client, verb, &parts, |part| &part.name, request).await
     };
     let mut results = send("Checked", true).await.context("nothing is imported")?;
+    if !skips_invalid {
+        for (part, result) in parts.iter().zip(&results) {
+            for reason in &result.invalid_settings {
+                progress(&format!("{}: {reason}", part.name));
+            }
+        }
+        ensure!(
+            results.iter().all(|it| it.invalid_settings.is_empty()),
+            "nothing is imported, because this installation rejects the settings above; give it the plans and secrets \
+             of the old one, or add --skip-invalid-settings"
+        );
+    }
     if !is_dry_run {
         results = send("Imported", false)
             .await
@@ -104,6 +130,14 @@ async fn import(file: &Path, is_dry_run: bool, client: &ApiClient) -> anyhow::Re
     for (part, result) in parts.iter().zip(&results) {
         if is_dry_run && result.is_changed {
             let _ = writeln!(text, "{}: would change", part.name);
+        }
+        for reason in &result.invalid_settings {
+            let _ = writeln!(
+                text,
+                "warning: {}: settings are left out: {}",
+                part.name,
+                printable(reason)
+            );
         }
         for warning in &result.warnings {
             let _ = writeln!(text, "warning: {}: {}", part.name, printable(warning));

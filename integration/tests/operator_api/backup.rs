@@ -1,10 +1,12 @@
 //! A backup moves an installation to another backend.
 
 use std::fs;
+use std::net::Ipv4Addr;
+use std::path::Path;
 
 use spanmill_integration::binaries::binary;
-use spanmill_integration::python::Server;
-use spanmill_integration::{ClusterConfig, Network, Node, Target};
+use spanmill_integration::process::Process;
+use spanmill_integration::{ClusterConfig, Network, Node, Target, needs};
 use tokio::process::Command;
 
 use super::accounts::expect;
@@ -12,6 +14,7 @@ use super::usage::{config, spans};
 use super::*;
 
 const OPERATORS: &str = "token-of-operators";
+const PLANS: &str = "plans: {pro: {metrics_generator: {max_active_series: 900}}}";
 
 async fn control(url: &str, arguments: &str) -> anyhow::Result<String> {
     let output = Command::new(binary("spanmillctl")?)
@@ -33,10 +36,91 @@ fn push(url: &str, tenant: &str, token: &str) -> RequestBuilder {
         .body(spans(0))
 }
 
+/// Starts SeaweedFS, and returns it with the settings of a client for its bucket.
+async fn start_s3(address: Ipv4Addr, directory: &Path) -> anyhow::Result<(Process, Value)> {
+    // SeaweedFS has sockets with fixed names in /tmp, so it gets a /tmp of its own. That may hide the program.
+    let script = format!(
+        "exec 3< \"$0\" && mount -t tmpfs none /tmp && mkdir /tmp/s3 && cd /tmp && \
+         export AWS_ACCESS_KEY_ID=spanmill AWS_SECRET_ACCESS_KEY=key-of-the-bucket && \
+         exec /dev/fd/3 server -s3 -dir=s3 -ip={address} -master.raftHashicorp -master.telemetry=false"
+    );
+    let weed = needs::program("weed")?.display().to_string();
+    let arguments = ["-m", "sh", "-c", &script, &weed].map(str::to_owned);
+    let process = Process::start("weed", &needs::program("unshare")?, &arguments, directory)?;
+    // The first write waits for a volume, for longer than a node would.
+    for (path, body) in [("tenants", ""), ("tenants/first", "first")] {
+        eventually("SeaweedFS to accept a write", || async {
+            let output = Command::new("curl")
+                .args("-sSf --noproxy * -X PUT --aws-sigv4 aws:amz:us-east-1:s3".split(' '))
+                .args([
+                    "--user",
+                    "spanmill:key-of-the-bucket",
+                    "--data-binary",
+                    body,
+                ])
+                .args(["-H", "Content-Type: text/plain"])
+                .args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
+                .arg(format!("http://{address}:8333/{path}"))
+                .kill_on_drop(true)
+                .output()
+                .await?;
+            ensure!(output.status.success(), "{output:?}");
+            Ok(())
+        })
+        .await?;
+    }
+    let client = json!({"backend": "s3", "s3": {
+        "bucket": "tenants", "endpoint": format!("{address}:8333"), "region": "us-east-1",
+        "access_key": "spanmill", "secret_key": "key-of-the-bucket", "insecure": true,
+    }});
+    Ok((process, client))
+}
+
+async fn get(url: &str, path: &str) -> anyhow::Result<Value> {
+    json_of(
+        client()
+            .get(format!("{url}/api/v1/{path}"))
+            .bearer_auth(OPERATORS),
+    )
+    .await
+}
+
+/// Returns the id and the text of a new token.
+async fn issue(url: &str, tenant: &str) -> anyhow::Result<[String; 2]> {
+    let response = control(url, &format!("tenant issue-token {tenant} --json")).await?;
+    let response: Value = serde_json::from_str(&response)?;
+    Ok(["id", "token"].map(|key| response["issued"][key].as_str().unwrap().to_owned()))
+}
+
+/// Waits until the invoices have these numbers of spans, and returns them.
+async fn invoices(url: &str, want: [u64; 3]) -> anyhow::Result<Value> {
+    eventually("the invoices", || async {
+        let tenants = get(url, "usage").await?["tenants"].take();
+        for (index, spans) in want.into_iter().enumerate() {
+            let usage = &tenants[index]["usage"];
+            ensure!(
+                usage["spans"] == spans && usage["max_series"] == 1,
+                "{tenants}"
+            );
+        }
+        Ok(tenants)
+    })
+    .await
+}
+
 #[test]
 fn process_with_a_directory_moves_to_a_cluster_with_s3() -> anyhow::Result<()> {
+    for program in ["curl", "weed"] {
+        needs::program(program)?;
+    }
     Network::run(async |mut network| {
-        let mut config = config();
+        let (mut config, directory) = (config(), tempfile::tempdir()?);
+        let (_s3, bucket) = start_s3(network.own_address(), directory.path()).await?;
+        let [file, plans] =
+            ["backup", "plans.yaml"].map(|name| directory.path().join(name).display().to_string());
+        fs::write(&plans, PLANS)?;
+        config["overrides"]["per_tenant_override_config"] = json!(plans);
+        config["overrides"]["operator_api"]["usage_interval"] = json!("1s");
         config["authentication"] = json!({"credentials": [
             {"name": "operators", "bearer_hash": hash_token(OPERATORS), "tenants": "*", "roles": ["write", "read", "admin"]},
         ]});
@@ -45,58 +129,150 @@ fn process_with_a_directory_moves_to_a_cluster_with_s3() -> anyhow::Result<()> {
             .config(&config.to_string())
             .start()
             .await?;
-        let (old, directory) = (single.admin(""), tempfile::tempdir()?);
-        let file = directory.path().join("backup").display().to_string();
-        let issued: Value =
-            serde_json::from_str(&control(&old, "tenant issue-token acme --json").await?)?;
-        let [id, token] = ["id", "token"].map(|key| issued["issued"][key].as_str().unwrap());
-        control(&old, "tenant delete globex --yes").await?;
-        expect(push(&single.otlp_http(), "acme", token), 200, "").await?;
-        let invoice = eventually("the spans to be in a backup", || async {
-            control(&old, &format!("backup export {file}")).await?;
-            let invoice = control(&old, "usage --json").await?;
-            ensure!(invoice.contains("\"spans\": 100"), "{invoice}");
-            Ok(invoice)
-        })
-        .await?;
+        let (old, mut tokens) = (single.admin(""), Vec::new());
+        for tenant in ["acme", "globex", "hooli"] {
+            control(&old, &format!("tenant create {tenant} --plan pro")).await?;
+            let issued = issue(&old, tenant).await?;
+            expect(push(&single.otlp_http(), tenant, &issued[1]), 200, "").await?;
+            tokens.push(issued);
+        }
+        let [revoked_id, revoked] = issue(&old, "acme").await?;
+        invoices(&old, [100; 3]).await?;
+        for step in [
+            &format!("revoke-token acme --id {revoked_id}"),
+            "delete globex --yes",
+            "suspend hooli",
+        ] {
+            control(&old, &format!("tenant {step}")).await?;
+        }
+        control(&old, &format!("backup export {file}")).await?;
+        let billed = invoices(&old, [100; 3]).await?;
+        let changes = history(&single.admin(HISTORY)).await?;
+        single.stop().await?;
 
-        let address = network.own_address().to_string();
-        let _s3 = Server::start("serve_s3.py", &["9000", "tenants", &address])?;
-        eventually("the store to answer", || {
-            text_of(client().get(format!("http://{address}:9000/tenants")))
-        })
-        .await?;
         config["node_authentication"] = json!({"token": "token-of-the-cluster"});
-        config["overrides"]["user_configurable_overrides"]["client"] = json!({"backend": "s3", "s3": {
-            "bucket": "tenants", "endpoint": format!("{address}:9000"), "region": "eu-west-1",
-            "access_key": "a", "secret_key": "b", "insecure": true,
-        }});
-        let [first, second] = network.add_hosts(["g1", "d1"])?;
-        let cluster = ClusterConfig::seeded_by(&[&first]).with(&config.to_string())?;
-        let generator = Node::start(first, Target::Generator, &cluster).await?;
-        let distributor = Node::start(second, Target::Distributor, &cluster).await?;
-        let (new, import) = (generator.admin(""), format!("backup import {file} --yes"));
+        config["overrides"]["user_configurable_overrides"]["client"] = bucket;
+        let hosts = network.add_hosts(["n1", "n2", "n3"])?;
+        let cluster = ClusterConfig::seeded_by(&[&hosts[0]]).with(&config.to_string())?;
+        let mut nodes = Vec::new();
+        for host in hosts {
+            nodes.push(Node::start(host, Target::All, &cluster).await?);
+        }
+        let (new, import) = (nodes[0].admin(""), format!("backup import {file} --yes"));
         let whole = fs::read(&file)?;
         fs::write(&file, &whole[..whole.len() - 5])?;
-        assert!(control(&new, &import).await.is_err());
+        let damaged = control(&new, &import).await.unwrap_err().to_string();
+        assert!(damaged.contains("incomplete or was changed"), "{damaged}");
         fs::write(&file, whole)?;
         let dry_run = format!("{import} --dry-run");
         eventually("the dry run", || control(&new, &dry_run)).await?;
-        assert!(!control(&new, "tenant tokens acme").await?.contains(id));
+        assert!(history(&nodes[0].admin(HISTORY)).await?.is_empty());
 
-        control(&new, &import).await?;
-        assert_eq!(control(&new, "usage --json").await?, invoice);
-        let otlp = distributor.otlp_http();
-        eventually("the token", || expect(push(&otlp, "acme", token), 200, "")).await?;
-        eventually("the deletion", || {
-            expect(push(&otlp, "globex", OPERATORS), 403, "")
-        })
-        .await?;
+        // A deletion needs the voters, which a new cluster may not have yet.
+        eventually("the import", || control(&new, &import)).await?;
+        for node in &nodes {
+            eventually("the same invoices", || async {
+                let report = get(&node.admin(""), "usage").await?;
+                ensure!(report["tenants"] == billed, "{report} instead of {billed}");
+                Ok(())
+            })
+            .await?;
+            assert_eq!(history(&node.admin(HISTORY)).await?, changes);
+            in_force(&node.admin(SETTINGS), "max_active_series", "900").await?;
+            // Spans that a node accepts before it knows of the deletion would be on the invoice.
+            eventually("the deletion", || async {
+                ensure!(get(&node.admin(""), "tenants?state=deleted").await?["total"] == 1);
+                Ok(())
+            })
+            .await?;
+        }
+        for node in &nodes {
+            for (tenant, token, status) in [
+                ("acme", tokens[0][1].as_str(), 200),
+                ("acme", &revoked, 401),
+                ("globex", &tokens[1][1], 401),
+                ("globex", OPERATORS, 403),
+                ("hooli", &tokens[2][1], 403),
+            ] {
+                // A retry has the same spans, so that they count once.
+                let request = push(&node.otlp_http(), tenant, token);
+                eventually(tenant, || expect(request.try_clone().unwrap(), status, "")).await?;
+            }
+        }
+        invoices(&new, [400, 100, 100]).await?;
+
+        let [id, token] = &tokens[0];
         control(&new, &format!("tenant revoke-token acme --id {id}")).await?;
+        control(&new, "tenant allow globex").await?;
         let repeated = control(&new, &import).await?;
         assert!(repeated.contains("changed 0 of"), "{repeated}");
-        Ok(())
+        expect(push(&nodes[0].otlp_http(), "acme", token), 401, "").await?;
+        assert_eq!(get(&new, "tenants?state=deleted").await?["total"], 0);
+        invoices(&new, [400, 100, 100]).await.map(drop)
     })
+}
+
+#[tokio::test]
+async fn unknown_plan_stops_the_import_unless_it_may_be_left_out() -> anyhow::Result<()> {
+    let (directory, mut config) = (tempfile::tempdir()?, config());
+    let [file, plans] =
+        ["backup", "plans.yaml"].map(|name| directory.path().join(name).display().to_string());
+    fs::write(&plans, PLANS)?;
+    let target = Spanmill::builder()
+        .config(&config.to_string())
+        .start()
+        .await?;
+    config["overrides"]["per_tenant_override_config"] = json!(plans);
+    let source = Spanmill::builder()
+        .config(&config.to_string())
+        .start()
+        .await?;
+    let (old, new) = (source.admin(""), target.admin(""));
+    for command in [
+        "tenant create acme --plan pro",
+        "tenant create globex",
+        &format!("backup export {file}"),
+    ] {
+        control(&old, command).await?;
+    }
+    let import = format!("backup import {file} --yes");
+    let error = control(&new, &import).await.unwrap_err().to_string();
+    assert!(
+        error.contains("tenant/acme: ") && error.contains("--skip-invalid-settings"),
+        "{error}"
+    );
+    assert_eq!(get(&new, "tenants").await?["total"], 0);
+    control(&new, &format!("{import} --skip-invalid-settings")).await?;
+    assert_eq!(get(&new, "tenants").await?["total"], 2);
+    assert_eq!(
+        get(&new, "tenants/acme/overrides").await?["settings"],
+        json!({})
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn stored_deletion_spares_an_account_that_is_newer() -> anyhow::Result<()> {
+    let (store, mut config) = (tempfile::tempdir()?, config());
+    config["overrides"]["user_configurable_overrides"]["client"] =
+        json!({"local": {"path": store.path()}});
+    let spanmill = Spanmill::builder()
+        .config(&config.to_string())
+        .start()
+        .await?;
+    control(&spanmill.admin(""), "tenant create acme").await?;
+    let key = model::TenantId::parse("tenants")?.directory();
+    let directory = store.path().join("@deletions").join(key);
+    fs::create_dir_all(&directory)?;
+    let old = json!({"deleted_ms": 7, "allowed_ms": 0});
+    let object = json!({"format": 1, "tenants": {"acme": old, "globex": old}});
+    fs::write(directory.join("deletions.json"), object.to_string())?;
+    let otlp = spanmill.otlp_http();
+    eventually("the poll", || {
+        expect(push(&otlp, "globex", OPERATORS), 403, "")
+    })
+    .await?;
+    expect(push(&otlp, "acme", OPERATORS), 200, "").await
 }
 
 #[tokio::test]

@@ -31,4 +31,6 @@ pub struct ImportResponse {
     pub is_changed: bool,
     /// Sentences about deletions, conflicts and settings that need attention.
     pub warnings: Vec<String>,
+    /// The reasons why settings of the tenant are left out. The rest of the part is imported.
+    pub invalid_settings: Vec<String>,
 }

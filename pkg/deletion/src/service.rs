@@ -166,12 +166,11 @@ impl TenantDeletionService {
             generator.cloned(),
             metrics,
         );
-        dependencies.reject_stored_deletions(&guard, now_ms(&clock));
         for (tenant, at_ms) in deleted.all() {
             let generator_deletion = guard.block_generator(&tenant);
             guard.reject_requests(&tenant, at_ms, generator_deletion.ok().flatten());
         }
-        Self(Arc::new(Inner {
+        let service = Self(Arc::new(Inner {
             pending: DeletionFiles::new(places.storage.join(DELETIONS_DIR)),
             deleted,
             guard: Arc::new(guard),
@@ -182,7 +181,9 @@ impl TenantDeletionService {
             background,
             began_ms: now_ms(&clock),
             clock,
-        }))
+        }));
+        service.follow_store_at_start();
+        service
     }
 
     /// Returns the tenants whose requests are rejected.

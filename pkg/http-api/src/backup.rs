@@ -175,7 +175,7 @@ async fn import(
             let work = async move { usage.import(&date, &part.content, dry_run).await };
             ImportResponse {
                 is_changed: api.scheduler.run(OPERATORS, CHANGE, work).await??,
-                warnings: Vec::new(),
+                ..ImportResponse::default()
             }
         }
     };

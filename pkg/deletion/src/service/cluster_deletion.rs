@@ -116,6 +116,13 @@ impl TenantDeletionService {
             at_ms,
             allowed_ms: self.next_timestamp(tenant),
         };
+        if self.0.guard.own_deletion_time(tenant).is_none() {
+            // Only the store had the deletion, so this node may still have data of the former customer.
+            Box::pin(self.apply_missed_deletion(tenant, &command)).await;
+            if !self.is_applied(tenant, at_ms) {
+                return Err(DeletionError::Leave(TenantDeletionError::InProgress));
+            }
+        }
         self.allow_here(tenant, command.allowed_ms).await?;
         self.store_commands().await;
         let mut response = AllowResponse {
@@ -150,7 +157,9 @@ impl TenantDeletionService {
     /// Returns the timestamp for a new command: the current time, but later than all earlier
     /// commands for the tenant.
     fn next_timestamp(&self, tenant: &TenantId) -> u64 {
-        now_ms(&self.0.clock).max(self.last_command_ms(tenant).saturating_add(1))
+        let stored = self.0.guard.stored_tombstone(tenant);
+        let last_ms = self.last_command_ms(tenant).max(stored.last_ms());
+        now_ms(&self.0.clock).max(last_ms.saturating_add(1))
     }
 
     /// Returns when a tenant was last deleted or allowed again, or 0.

@@ -16,7 +16,7 @@ use axum::response::Response;
 use generator::{Generator, TenantDeletion, TenantDeletionError};
 use http::Method;
 use model::TenantId;
-use overrides::Accounts;
+use overrides::{Accounts, Tombstone};
 use parking_lot::RwLock;
 use server::Tenancy;
 use server::authentication::{
@@ -40,6 +40,8 @@ pub struct TenantGuard {
     /// `None` if this process generates no metrics.
     generator: Option<Generator>,
     tenants: RwLock<HashMap<TenantId, DeletedTenant>>,
+    /// The tombstones in the store that are later than the commands which this node has applied.
+    pub(super) stored: RwLock<HashMap<TenantId, Tombstone>>,
     metrics: AuthenticationMetrics,
     log: LogThrottle,
 }
@@ -67,6 +69,7 @@ impl TenantGuard {
             tenancy,
             generator,
             tenants: RwLock::default(),
+            stored: RwLock::default(),
             metrics,
             log: LogThrottle::new(LOG_INTERVAL),
         }
@@ -74,7 +77,20 @@ impl TenantGuard {
 
     /// Returns when a tenant was deleted, if its requests are rejected.
     pub fn deletion_time(&self, tenant: &TenantId) -> Option<u64> {
+        self.own_deletion_time(tenant).or_else(|| {
+            let stored = self.stored_tombstone(tenant);
+            let holds = stored.is_deleted() && stored.deleted_ms > self.allowed.last(tenant);
+            holds.then_some(stored.deleted_ms)
+        })
+    }
+
+    /// As [`Self::deletion_time`], without the deletions that only the store has.
+    pub(super) fn own_deletion_time(&self, tenant: &TenantId) -> Option<u64> {
         self.tenants.read().get(tenant).map(|one| one.at_ms)
+    }
+
+    pub(super) fn stored_tombstone(&self, tenant: &TenantId) -> Tombstone {
+        self.stored.read().get(tenant).copied().unwrap_or_default()
     }
 
     /// Returns whether the requests of a tenant are accepted.
@@ -90,12 +106,17 @@ impl TenantGuard {
 
     /// Returns when a deleted tenant was last allowed again, in milliseconds since the Unix epoch, or 0.
     pub fn allowed_ms(&self, tenant: &TenantId) -> u64 {
-        self.allowed.last(tenant)
+        let stored = self.stored_tombstone(tenant);
+        self.allowed.last(tenant).max(stored.allowed_ms)
     }
 
     /// Returns the deleted tenants.
     pub fn deleted(&self) -> Vec<TenantId> {
-        self.tenants.read().keys().cloned().collect()
+        let mut tenants = Vec::from_iter(self.stored.read().keys().cloned());
+        tenants
+            .retain(|it| self.own_deletion_time(it).is_none() && self.deletion_time(it).is_some());
+        tenants.extend(self.tenants.read().keys().cloned());
+        tenants
     }
 
     /// Returns the accounts, which say whether a tenant is suspended.
@@ -142,7 +163,10 @@ impl TenantGuard {
         request: &Request,
         needs: impl Fn(&Method, &str) -> RequiredAccess,
     ) -> Option<Response> {
-        if self.tenants.read().is_empty() && !self.accounts.has_suspended() {
+        if self.tenants.read().is_empty()
+            && self.stored.read().is_empty()
+            && !self.accounts.has_suspended()
+        {
             return None;
         }
         let (uri, headers) = (request.uri(), request.headers());

@@ -177,3 +177,59 @@ async fn tenant_allowed_during_its_deletion_can_send_again() {
     );
     assert!(node.takes(&tenant).await);
 }
+
+fn stored(deleted_ms: u64, allowed_ms: u64) -> overrides::Tombstones {
+    [(
+        "acme".to_owned(),
+        overrides::Tombstone {
+            deleted_ms,
+            allowed_ms,
+        },
+    )]
+    .into()
+}
+
+#[tokio::test]
+async fn forall_stores_tombstones_reject_requests_but_neither_delete_nor_spread() {
+    use rand::{RngExt as _, SeedableRng as _};
+
+    let mut random = rand::rngs::StdRng::seed_from_u64(1);
+    let (tenant, data) = (
+        TenantId::parse("acme").unwrap(),
+        tempfile::tempdir().unwrap(),
+    );
+    let node = Node::start(data.path(), true);
+    node.deletion
+        .allow_here(&tenant, NOW_MS - DAY_MS)
+        .await
+        .unwrap();
+    assert!(node.takes(&tenant).await);
+    for _ in 0..200 {
+        // Today is day 3. This node has allowed the tenant on day 2, and day 5 is from a wrong clock.
+        let [deleted, allowed] = [(); 2].map(|()| random.random_range(0..6_u64));
+        let time = |day: u64| NOW_MS + day * DAY_MS - 3 * DAY_MS;
+        node.deletion.follow(&stored(time(deleted), time(allowed)));
+        let want = (deleted > allowed.max(2) && deleted < 5).then(|| tenant.clone());
+        assert_eq!(node.deletion.tenant_guard().deleted(), Vec::from_iter(want));
+        assert!(node.generator.tenants().contains(&tenant));
+        assert_eq!(node.deletion.applied_commands(), []);
+    }
+}
+
+#[tokio::test]
+async fn readmission_completes_a_deletion_that_only_the_store_had() {
+    let (tenant, data) = (
+        TenantId::parse("acme").unwrap(),
+        tempfile::tempdir().unwrap(),
+    );
+    let node = Node::start(data.path(), true);
+    assert!(node.takes(&tenant).await);
+    node.deletion.follow(&stored(NOW_MS + 5, 0));
+    node.deletion.allow(&tenant).await.unwrap().unwrap();
+    assert_eq!(
+        node.deletion.applied_commands(),
+        [order(NOW_MS + 5, NOW_MS + 6)]
+    );
+    assert_eq!(node.deletion.tenant_guard().deletion_time(&tenant), None);
+    assert!(!node.generator.tenants().contains(&tenant));
+}

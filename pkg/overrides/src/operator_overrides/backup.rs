@@ -12,6 +12,7 @@ use super::OperatorOverrides;
 use super::proposal::validate;
 use crate::attribution::Attribution;
 use crate::error::{UserOverridesError, invalid};
+use crate::record::timed_settings::TimedSettings;
 use crate::record::{self, Entry, Record};
 use crate::record_store::Loaded;
 use crate::tombstones::Tombstone;
@@ -28,6 +29,8 @@ pub struct ImportPlan {
     pub response: ImportResponse,
     /// `None` if the stored record stays.
     record: Option<Record>,
+    /// The operator's settings after the merge; `None` if they are invalid, so that the present ones stay.
+    settings: Option<TimedSettings>,
 }
 
 impl OperatorOverrides {
@@ -60,6 +63,20 @@ impl OperatorOverrides {
         Ok(String::from_utf8_lossy(&record.into_bytes(0)).into_owned())
     }
 
+    /// Returns whether a person has changed a tenant's record after a time. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// If the store fails, or the record is damaged.
+    pub async fn is_changed_after(
+        &self,
+        tenant: &TenantId,
+        time_ms: u64,
+    ) -> Result<bool, StoreError> {
+        let changed_ms = self.records.load(tenant).await?.record.changed_ms();
+        Ok(changed_ms.is_some_and(|it| it.unsigned_abs() > time_ms))
+    }
+
     /// Compares a tenant's part with its record and its tombstone `known`. The caller must be a job. Cancel-safe.
     ///
     /// # Errors
@@ -73,6 +90,13 @@ impl OperatorOverrides {
     ) -> Result<ImportPlan, UserOverridesError> {
         let mut backup: Record = record::parse(part.content.as_bytes())
             .map_err(|problems| invalid("content", problems.summary()))?;
+        // Later changes are checked against the last entry, so that must not differ from what is checked here.
+        if backup.settings != backup.current(ChangedLayer::Operator) {
+            return Err(invalid(
+                "content",
+                "the settings are not those of the history; export it again",
+            ));
+        }
         let saved = Tombstone {
             deleted_ms: part.deleted_ms,
             allowed_ms: part.allowed_ms,
@@ -135,19 +159,30 @@ impl OperatorOverrides {
             );
         }
         // Settings can become invalid while they are stored. That must not keep the tenant's tokens from being restored.
-        let entry = Entry {
-            settings: merged.settings,
-            ..Entry::default()
-        };
-        if let Err(error) = validate(&self.overrides, tenant, entry, loaded.record.settings) {
-            scheduler::checkpoint()?;
-            warn(&format!(
-                "The settings are imported as they are, but do not fit this installation: {error}"
-            ));
+        plan.settings = Some(merged.settings.clone());
+        for layer in [ChangedLayer::Operator, ChangedLayer::Api] {
+            let present = loaded.record.current(layer);
+            let entry = Entry {
+                layer,
+                settings: merged.current(layer),
+                ..Entry::default()
+            };
+            if entry.settings != present
+                && let Err(error) = validate(&self.overrides, tenant, entry, present)
+            {
+                scheduler::checkpoint()?;
+                plan.response.invalid_settings.push(error.to_string());
+                match layer {
+                    ChangedLayer::Operator => plan.settings = None,
+                    ChangedLayer::Api => backup.remove_own_settings(),
+                }
+            }
         }
         let tokens = backup.account.iter().flat_map(|account| &account.tokens);
         plan.roles = tokens.flat_map(|token| token.roles.clone()).collect();
-        (plan.record, plan.response.is_changed) = (Some(backup), true);
+        plan.response.is_changed |=
+            loaded.record.merged_with(&backup, &Attribution::default()) != loaded.record;
+        plan.record = Some(backup);
         Ok(plan)
     }
 
@@ -169,7 +204,24 @@ impl OperatorOverrides {
         for attempt in 0..PATCH_ATTEMPTS {
             back_off(attempt).await;
             let loaded = self.records.load(tenant).await?;
-            let record = loaded.record.merged_with(backup, author);
+            let mut record = loaded.record.merged_with(backup, author);
+            match &plan.settings {
+                _ if record.settings == loaded.record.settings => {}
+                Some(checked) if *checked == record.settings => {}
+                // A concurrent change has led to settings that the plan has not checked.
+                Some(_) => {
+                    return Err(UserOverridesError::Contended {
+                        attempts: attempt + 1,
+                    });
+                }
+                // The history keeps the invalid settings, so that a rollback can restore them when they fit.
+                None => record.push(Entry {
+                    time_ms: record.changed_ms().unwrap_or_default(),
+                    author: author.clone(),
+                    settings: loaded.record.settings.clone(),
+                    ..Entry::default()
+                }),
+            }
             // Own settings come first. Otherwise a reader would record their absence as a later change.
             match Box::pin(self.import_own(tenant, &loaded, &record)).await {
                 Ok(()) => {}

@@ -96,7 +96,7 @@ impl TenantDeletionService {
         Ok(self.allow_here(&tenant, command.allowed_ms).await?)
     }
 
-    /// Asks the store for missed commands until shutdown, and other nodes if there is node
+    /// Follows the store until shutdown, and asks other nodes for missed commands if there is node
     /// authentication. Must be called after the data is restored.
     pub fn catch_up(&self) {
         if self.0.dependencies.tombstones().is_some() {
@@ -178,7 +178,7 @@ impl TenantDeletionService {
         have_most_answered && !commands.iter().any(is_left)
     }
 
-    pub(super) async fn apply_commands(&self, commands: Vec<TenantCommand>) {
+    async fn apply_commands(&self, commands: Vec<TenantCommand>) {
         let apply = |command| async move {
             // If this fails, the next poll returns the same command again.
             let _ = self.apply_command(&command).await;
@@ -188,7 +188,7 @@ impl TenantDeletionService {
     }
 
     /// Applies a deletion that this node missed, if it has data from before it.
-    async fn apply_missed_deletion(&self, tenant: &TenantId, command: &TenantCommand) {
+    pub(super) async fn apply_missed_deletion(&self, tenant: &TenantId, command: &TenantCommand) {
         let (inner, at_ms) = (&self.0, command.at_ms);
         if self.is_applied(tenant, at_ms) || self.is_in_future(at_ms) {
             return;

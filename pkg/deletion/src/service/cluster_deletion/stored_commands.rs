@@ -1,4 +1,7 @@
-//! Anti-entropy with the store, which takes part like a node that never loses its disk.
+//! Keeps tombstones in the store, so that deleted tenants stay rejected after the loss of all disks.
+//!
+//! The store may be an old copy, or that of another installation. So its tombstones only reject requests: they delete
+//! no data, and nodes do not pass them on. See `docs/internals/adr/0083-stored-deletions-only-reject.md`.
 
 use std::time::Duration;
 
@@ -9,9 +12,8 @@ use telemetry::{LogThrottle, error_chain};
 use tokio::time::sleep;
 
 use super::catch_up::POLL_INTERVAL;
-use super::{MAX_CLOCK_SKEW_MS, TenantCommand};
 use crate::service::deletion_files::DeletionCommand;
-use crate::service::{DeletionDependencies, DeletionError, TenantDeletionService, TenantGuard};
+use crate::service::{DeletionDependencies, DeletionError, TenantDeletionService};
 
 /// Minimum interval between warnings that the store fails.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
@@ -41,7 +43,20 @@ impl TenantDeletionService {
                 (tenant.to_string(), tombstone)
             })
             .collect();
-        store.merge(&known).await
+        let mut stored = store.merge(&known).await?;
+        for (id, tombstone) in &mut stored {
+            // The store lacks a readmission that version 0.2.0 has made, but has the account that followed it.
+            if let Some(records) = &self.0.dependencies.stored_layers.operator
+                && tombstone.is_deleted()
+                && let Ok(tenant) = TenantId::parse(id)
+                && self.0.guard.own_deletion_time(&tenant).is_none()
+                && self.0.guard.accounts().has(&tenant)
+                && Box::pin(records.is_changed_after(&tenant, tombstone.deleted_ms)).await?
+            {
+                tombstone.allowed_ms = tombstone.deleted_ms.saturating_add(1);
+            }
+        }
+        Ok(stored)
     }
 
     /// Returns the last commands for a tenant, including a deletion in progress. Cancel-safe.
@@ -67,8 +82,8 @@ impl TenantDeletionService {
             || self.0.dependencies.tombstones().is_some() && !self.is_in_future(tombstone.last_ms())
     }
 
-    /// Applies the commands of a backup with their original times, and returns the data that is left. Other nodes find
-    /// them in the store. If canceled, a deletion continues.
+    /// Applies the commands of a backup with their original times, and returns the data that is left. Other nodes
+    /// catch up on them. If canceled, a deletion continues.
     ///
     /// # Errors
     ///
@@ -103,22 +118,38 @@ impl TenantDeletionService {
         let _ = self.exchange_tombstones().await;
     }
 
+    /// Rejects the tenants that the store had as deleted at the start. The first poll decides on those with an account.
+    pub(crate) fn follow_store_at_start(&self) {
+        if let Some(store) = self.0.dependencies.tombstones() {
+            let has_account =
+                |id: &str| TenantId::parse(id).is_ok_and(|it| self.0.guard.accounts().has(&it));
+            let mut stored = Tombstones::clone(&store.at_start);
+            stored.retain(|id, it| !(it.is_deleted() && has_account(id)));
+            self.follow(&stored);
+        }
+    }
+
+    /// Replaces the guard's view of the store.
+    pub(crate) fn follow(&self, stored: &Tombstones) {
+        let later = stored
+            .iter()
+            .filter_map(|(id, it)| Some((TenantId::parse(id).ok()?, *it)))
+            .filter(|(tenant, it)| {
+                !self.is_applied(tenant, it.last_ms()) && !self.is_in_future(it.last_ms())
+            })
+            .collect();
+        *self.0.guard.stored.write() = later;
+    }
+
     pub(super) async fn poll_store(self) {
         let failures = LogThrottle::new(LOG_INTERVAL);
         loop {
-            // Other nodes come first: they may have another store, or know of a readmission that this one lacks.
+            // Gossip has to show first whether this is the store of the other nodes.
             if self.0.dependencies.cluster.is_some() {
                 sleep(POLL_INTERVAL).await;
             }
             match self.exchange_tombstones().await {
-                Ok(stored) => {
-                    let commands = stored.into_iter().map(|(tenant, it)| TenantCommand {
-                        tenant,
-                        at_ms: it.deleted_ms,
-                        allowed_ms: it.allowed_ms,
-                    });
-                    self.apply_commands(commands.collect()).await;
-                }
+                Ok(stored) => self.follow(&stored),
                 Err(error) if failures.admit().is_some() => {
                     tracing::warn!(error = %error_chain(&error), "cannot compare deleted tenants with the store");
                 }
@@ -138,22 +169,5 @@ impl DeletionDependencies {
             .tombstones
             .as_ref()
             .filter(|_| self.tenancy.multitenancy_enabled)
-    }
-
-    /// Rejects the requests of the tenants that the store had as deleted at the start. This records nothing, because
-    /// gossip has not shown yet whether the store is that of the cluster, and recorded deletions spread to all nodes.
-    pub(crate) fn reject_stored_deletions(&self, guard: &TenantGuard, now_ms: u64) {
-        for (id, stored) in self
-            .tombstones()
-            .into_iter()
-            .flat_map(|it| it.at_start.iter())
-        {
-            if let Ok(tenant) = TenantId::parse(id)
-                && stored.is_deleted()
-                && stored.deleted_ms <= now_ms.saturating_add(MAX_CLOCK_SKEW_MS)
-            {
-                guard.reject_requests(&tenant, stored.deleted_ms, None);
-            }
-        }
     }
 }

@@ -144,6 +144,42 @@ async fn stored_exposure_stays_with_a_warning_but_cannot_grow_or_return() {
 }
 
 #[tokio::test]
+async fn import_restores_the_account_but_no_exposure() {
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let source = start(old.path(), "overrides: {}").await;
+    source.patch(to("https://theirs"), None).await.unwrap();
+    source.suspend().await;
+    let part = api::backup::BackupPart {
+        content: source.api.export(&acme()).await.unwrap(),
+        ..Default::default()
+    };
+    let target = start(new.path(), FILE).await;
+    let (api, tenant) = (&target.api, acme());
+    for is_first in [true, false] {
+        let plan = api
+            .plan_import(&tenant, &part, Default::default())
+            .await
+            .unwrap();
+        let is_named = plan
+            .response
+            .invalid_settings
+            .concat()
+            .contains("inherited header");
+        assert_eq!([is_named, plan.response.is_changed], [is_first; 2]);
+        api.import(&tenant, &plan, &Attribution::default())
+            .await
+            .unwrap();
+        assert!(api.read(&tenant).await.unwrap().0.settings.is_empty());
+        assert!(target.layers.accounts().is_suspended(&tenant));
+    }
+    assert!(target.roll_back(None).await.is_err());
+    let corrected = start(new.path(), "overrides: {}").await;
+    corrected.roll_back(None).await.unwrap();
+    let restored = corrected.api.read(&tenant).await.unwrap().0.settings;
+    assert_eq!(Value::from(restored), to("https://theirs"));
+}
+
+#[tokio::test]
 async fn temporary_exposure_cannot_become_permanent() {
     let storage = tempfile::tempdir().unwrap();
     let before = start(storage.path(), "overrides: {}").await;
