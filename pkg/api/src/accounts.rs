@@ -104,6 +104,9 @@ pub struct AccountResponse {
     pub plan: Option<String>,
     /// Its valid tokens, oldest first. Credentials in files are not included.
     pub tokens: Vec<TokenSummary>,
+    /// Its latest tokens that have expired and are not revoked, oldest first.
+    #[serde(default)]
+    pub expired_tokens: Vec<TokenSummary>,
     /// The token that this request has issued. No later response has it.
     pub issued: Option<NewToken>,
     /// Sentences about a change that may not do what was meant.
@@ -123,6 +126,8 @@ pub struct TokenSummary {
     pub created_at: String,
     /// The time at which it expires; null for never.
     pub expires_at: Option<String>,
+    /// The time of the last request with it, even a rejected one; null if none is known. It can be ten minutes behind.
+    pub last_used_at: Option<String>,
 }
 
 /// A token with its secret.

@@ -35,11 +35,11 @@ pub struct AttentionItem {
     pub tenant: Option<String>,
     /// The number of further tenants whose destination has this name and this error.
     pub other_tenants: u64,
-    /// The setting, destination, reason or node; can be empty.
+    /// The setting, destination, reason, token or node; can be empty.
     pub subject: String,
     /// The condition, for people.
     pub text: String,
-    /// The rank within its kind: the used share of a limit, seconds of delay, or a number of spans.
+    /// The rank within its kind: the used share of a limit, seconds of delay, or a number of spans or requests.
     pub weight: f64,
 }
 
@@ -71,14 +71,25 @@ pub enum AttentionKind {
     HarmfulRule,
     /// A destination fails, rejects samples or is far behind.
     Destination,
+    /// Requests are rejected because their token has expired.
+    ExpiredToken,
     /// A limit costs a tenant spans or detail.
     AtLimit,
     /// Spans are discarded for a reason that needs action.
     Discards,
+    /// A token expires within two weeks.
+    ExpiringToken,
     /// A tenant uses at least 80 % of a limit.
     NearLimit,
     /// A kind of a later version.
     #[default]
     #[serde(other)]
     Other,
+}
+
+impl AttentionKind {
+    /// Returns whether the subject of such items is the id of a token.
+    pub fn is_about_token(self) -> bool {
+        matches!(self, Self::ExpiredToken | Self::ExpiringToken)
+    }
 }

@@ -70,6 +70,12 @@ const TOMBSTONES: ObjectKind = ObjectKind {
     max_bytes: 64 * MAX_DOCUMENT_BYTES,
 };
 
+/// The time of the last request with each token.
+const TOKEN_USE: ObjectKind = ObjectKind {
+    name: "last-use.json",
+    max_bytes: 64 * MAX_DOCUMENT_BYTES,
+};
+
 /// The random id of the store.
 const ID: ObjectKind = ObjectKind {
     name: "id.txt",
@@ -225,6 +231,11 @@ impl Store {
     /// Returns the same store for the list of deleted tenants.
     pub fn of_tombstones(self) -> Self {
         self.below("@deletions", TOMBSTONES)
+    }
+
+    /// Returns the same store for the last use of tokens.
+    pub fn of_token_use(self) -> Self {
+        self.below("@last-use", TOKEN_USE)
     }
 
     /// Returns the same store for its id, which can be written while stores differ.

@@ -1,6 +1,8 @@
 //! The life cycle and the tokens of tenants: `/api/v1/tenants/{tenant}/create`, `/suspend`, `/resume` and
 //! `/tokens`. They are part of the [API for operators](crate::operator_api).
 
+pub mod token_use;
+
 use api::accounts::{
     AccountResponse, CreateRequest, IssueRequest, RevokeRequest, RotateRequest, StateRequest,
     TenantState, TokenRole,
@@ -22,6 +24,9 @@ use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
 use crate::tenant_jobs::OPERATORS;
 
+/// The warning for a request that repeats the `request_id` of an earlier one.
+pub(crate) const REPEATED_FORM: &str = "This form was sent before, so no further token was issued. If you have lost its token, revoke it and issue another.";
+
 /// Makes authentication accept the tokens of all accounts, and follow their changes.
 pub fn accept_tokens(accounts: &Accounts, authentication: Authentication) {
     accounts.observe_tokens(move |tenant, tokens| {
@@ -30,6 +35,9 @@ pub fn accept_tokens(accounts: &Accounts, authentication: Authentication) {
             hash: Secret::new(token.hash.as_str()),
             roles: token.roles.iter().copied().map(role_of).collect(),
             expires_ms: token.expires_ms,
+            name: token.name.clone(),
+            is_short_lived: token.is_short_lived(),
+            is_replaced: token.is_replaced(),
         });
         authentication.set_tokens(tenant, tokens.collect());
     });
@@ -47,7 +55,8 @@ pub(crate) fn role_of(role: TokenRole) -> Role {
 impl OperatorApi {
     /// Returns the state and the tokens of a tenant.
     pub(crate) async fn account(&self, tenant: &TenantId) -> Result<AccountResponse, Rejection> {
-        Ok(self.with_deletion(tenant, self.layer.account(tenant).await?))
+        let response = self.layer.account(tenant).await?;
+        Ok(self.complete_account(tenant, response).await)
     }
 
     /// Makes a step of the life cycle, and logs it. A request with the `request_id` of an earlier one changes nothing.
@@ -84,14 +93,13 @@ impl OperatorApi {
         );
         response.warnings.extend(warnings);
         if request_id.is_some() && response.issued.is_none() {
-            let warning = "This form was sent before, so no further token was issued. If you have lost its token, revoke it and issue another.";
-            response.warnings.push(warning.to_owned());
+            response.warnings.push(REPEATED_FORM.to_owned());
         }
         if response.issued.is_some() && self.tenants.authentication().is_none() {
             let warning = "Authentication is off, so requests are accepted without a token.";
             response.warnings.push(warning.to_owned());
         }
-        Ok(self.with_deletion(tenant, response))
+        Ok(self.complete_account(tenant, response).await)
     }
 
     /// Rejects an id that is in use, because a new customer would get the data of another one. Returns warnings.
@@ -150,10 +158,17 @@ impl OperatorApi {
         Ok(())
     }
 
-    /// Adds a deletion, which the record does not show.
-    fn with_deletion(&self, tenant: &TenantId, mut response: AccountResponse) -> AccountResponse {
+    /// Adds a deletion and the last use of tokens, which the record does not show.
+    async fn complete_account(
+        &self,
+        tenant: &TenantId,
+        mut response: AccountResponse,
+    ) -> AccountResponse {
         if self.tenants.state(tenant) == TenantState::Deleted {
             response.state = TenantState::Deleted;
+        }
+        if let Some(authentication) = self.tenants.authentication() {
+            token_use::add_last_use(&self.layer, authentication, tenant, &mut response).await;
         }
         response
     }
@@ -211,7 +226,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
                 "listTokens",
                 "tenants/{tenant}/tokens",
                 Access::Staff,
-                "The valid tokens of a tenant",
+                "The tokens of a tenant, with their last use",
             )
             .errors(&[API_OFF]),
             show,

@@ -63,7 +63,7 @@ impl Tenants {
         // An empty list would say that all is well.
         if query.kind == Some(AttentionKind::Other) {
             return Err(Rejection::bad_request(
-                "kind must be one of node, kafka, rejected_setting, setting_warning, harmful_rule, destination, at_limit, discards, near_limit",
+                "kind must be one of node, kafka, rejected_setting, setting_warning, harmful_rule, destination, expired_token, at_limit, discards, expiring_token, near_limit",
             ));
         }
         Ok(self.attention_within(query, Duration::MAX).await)
@@ -113,6 +113,7 @@ impl Tenants {
                 .map_or(0, |spool| spool.unwritten_samples);
             summary.extend(status.attention);
         }
+        summary.extend(self.token_items(None));
         summary.extend(node_rules::disk(node, unwritten_samples));
         summary.extend(
             self.local_kafka_status()

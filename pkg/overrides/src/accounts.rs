@@ -2,6 +2,7 @@
 //! tokens it has.
 
 pub(crate) mod applied_accounts;
+pub(crate) mod last_use;
 pub(crate) mod watermarks;
 
 use api::accounts::{
@@ -15,6 +16,9 @@ use crate::error::{UserOverridesError, invalid};
 
 /// Maximum number of a tenant's valid tokens.
 const MAX_TOKENS: usize = 32;
+
+/// The number of expired tokens that a change keeps, so that their requests are recognized.
+const KEPT_EXPIRED_TOKENS: usize = 8;
 
 /// Maximum length of a token's name in bytes.
 const MAX_NAME_BYTES: usize = 64;
@@ -41,7 +45,8 @@ pub enum AccountChange {
 pub struct StoredToken {
     /// The random id of the change that issued it.
     pub id: String,
-    pub(crate) name: String,
+    /// Its purpose.
+    pub name: String,
     /// The hash of its secret.
     pub hash: String,
     /// Its roles.
@@ -57,7 +62,7 @@ pub struct StoredToken {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Account {
     pub(crate) is_suspended: bool,
-    /// Oldest first.
+    /// Oldest first. They include expired ones.
     pub(crate) tokens: Vec<StoredToken>,
 }
 
@@ -90,12 +95,29 @@ impl AccountChange {
     }
 }
 
-impl Account {
-    pub(crate) fn expire(&mut self, now_ms: i64) {
-        self.tokens
-            .retain(|token| token.expires_ms.is_none_or(|end_ms| end_ms > now_ms));
+impl StoredToken {
+    /// The time from the first warning to the expiry, in milliseconds.
+    pub const WARNING_MS: i64 = 14 * 86_400_000;
+
+    /// Returns whether a warning about its expiry would last all its life.
+    pub fn is_short_lived(&self) -> bool {
+        self.lifetime_ms.is_some_and(|ms| ms <= Self::WARNING_MS)
     }
 
+    /// Returns whether a rotation has set its end.
+    pub fn is_replaced(&self) -> bool {
+        self.expires_ms
+            != self
+                .lifetime_ms
+                .map(|ms| self.created_ms.saturating_add(ms))
+    }
+
+    pub(crate) fn is_valid(&self, now_ms: i64) -> bool {
+        self.expires_ms.is_none_or(|end_ms| end_ms > now_ms)
+    }
+}
+
+impl Account {
     /// Makes a change. A new token gets `id` and `hash`.
     pub(crate) fn change(
         &mut self,
@@ -127,17 +149,16 @@ impl Account {
             }
             AccountChange::Rotate(request) => {
                 let overlap_ms = millis("overlap", request.overlap.as_deref())?.unwrap_or(0);
-                let old = self.end_token(&request.id, now_ms.saturating_add(overlap_ms))?;
+                let old = self.end_token(&request.id, now_ms, overlap_ms)?;
                 let new = new_token(&old.name, &old.roles, old.lifetime_ms);
+                if overlap_ms == 0 {
+                    self.revoke(&request.id)?;
+                }
                 self.tokens.push(new);
             }
-            AccountChange::Revoke(request) => {
-                self.end_token(&request.id, now_ms)?;
-            }
+            AccountChange::Revoke(request) => self.revoke(&request.id)?,
         }
-        // This removes a revoked token, so that the clocks of other nodes do not matter.
-        self.expire(now_ms);
-        if self.tokens.len() > MAX_TOKENS {
+        if self.tokens.iter().filter(|it| it.is_valid(now_ms)).count() > MAX_TOKENS {
             return Err(invalid(
                 "",
                 format!("a tenant can have {MAX_TOKENS} tokens; revoke one"),
@@ -146,9 +167,36 @@ impl Account {
         Ok(())
     }
 
-    /// Lets a token expire at a time, unless it expires earlier.
-    fn end_token(&mut self, id: &str, end_ms: i64) -> Result<&StoredToken, UserOverridesError> {
-        let token = self.tokens.iter_mut().find(|token| token.id == id);
+    /// Removes the oldest of too many expired tokens. Short-lived ones go first, or a job that issues one each hour
+    /// would displace the token that collectors still send.
+    pub(crate) fn trim_expired(&mut self, now_ms: i64) {
+        let expired = self.tokens.iter().filter(|it| !it.is_valid(now_ms));
+        let mut dropped = Vec::from_iter(expired.cloned());
+        dropped.sort_by_key(|it| (!it.is_short_lived(), it.expires_ms));
+        dropped.truncate(dropped.len().saturating_sub(KEPT_EXPIRED_TOKENS));
+        self.tokens.retain(|it| !dropped.contains(it));
+    }
+
+    /// Removes a token, so that the clocks of other nodes do not matter.
+    fn revoke(&mut self, id: &str) -> Result<(), UserOverridesError> {
+        let place = self.tokens.iter().position(|token| token.id == id);
+        self.tokens
+            .remove(place.ok_or(UserOverridesError::UnknownToken)?);
+        Ok(())
+    }
+
+    /// Lets a valid token expire after an overlap, unless it expires earlier.
+    fn end_token(
+        &mut self,
+        id: &str,
+        now_ms: i64,
+        overlap_ms: i64,
+    ) -> Result<&StoredToken, UserOverridesError> {
+        let end_ms = now_ms.saturating_add(overlap_ms);
+        let token = self
+            .tokens
+            .iter_mut()
+            .find(|token| token.id == id && token.is_valid(now_ms));
         let token = token.ok_or(UserOverridesError::UnknownToken)?;
         token.expires_ms = Some(token.expires_ms.map_or(end_ms, |ms| ms.min(end_ms)));
         Ok(token)

@@ -6,6 +6,7 @@
 mod account;
 mod backup;
 mod desired_settings;
+mod own_tokens;
 mod proposal;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use tenant_config::TenantConfig;
 use tokio::sync::oneshot;
 
 use self::proposal::Proposal;
+use crate::accounts::last_use::LastUseStore;
 use crate::attribution::Attribution;
 use crate::current_overrides::Overrides;
 use crate::dependencies::StoredLayersDependencies;
@@ -49,6 +51,7 @@ pub struct OperatorOverrides {
     max_tenants: usize,
     tasks: TaskGroup,
     write_locks: Arc<WriteLocks>,
+    last_use: Arc<LastUseStore>,
 }
 
 /// A request of the operator.
@@ -83,6 +86,10 @@ impl OperatorOverrides {
         dependencies: StoredLayersDependencies<'_>,
     ) -> Self {
         Self {
+            last_use: Arc::new(LastUseStore::new(
+                &records.follower.store,
+                dependencies.clock.clone(),
+            )),
             records,
             own,
             overrides: dependencies.overrides.clone(),

@@ -37,7 +37,7 @@ pub use self::config::{
     AuthenticationConfig, BasicConfig, ClientCertificateConfig, CredentialConfig, GroupConfig,
 };
 pub use self::error::AccessError;
-pub use self::issued_tokens::IssuedToken;
+pub use self::issued_tokens::{IssuedToken, KnownToken};
 pub use self::metrics::AuthenticationMetrics;
 pub use self::password::{HashError, hash_password, hash_token, new_token};
 pub use self::peer_identity::PeerIdentity;
@@ -145,6 +145,21 @@ impl Authentication {
         current.issued.write().set(tenant, tokens, &self.0.metrics);
     }
 
+    /// Returns the issued tokens of a tenant, or with `None` of all. They include expired ones.
+    pub fn issued_tokens(&self, tenant: Option<&TenantId>) -> Vec<Arc<KnownToken>> {
+        let current = self.0.current.load();
+        let issued = current.issued.read();
+        match tenant {
+            Some(tenant) => issued.by_tenant.get(tenant).cloned().unwrap_or_default(),
+            None => issued.by_tenant.values().flatten().cloned().collect(),
+        }
+    }
+
+    /// Returns the time by which tokens expire, in milliseconds since the Unix epoch.
+    pub fn now_ms(&self) -> i64 {
+        self.0.clock.corrected_millis()
+    }
+
     /// Returns the tenants that configured credentials name.
     pub fn tenants(&self) -> Vec<TenantId> {
         self.0.current.load().tenants.iter().cloned().collect()
@@ -211,9 +226,13 @@ impl Authentication {
         presented: Presented,
     ) -> Result<Option<Arc<Permissions>>, AccessError> {
         match presented {
-            Presented::Token(token) => Ok(current
-                .by_token(&token)
-                .filter(|it| !it.has_expired(&self.0.clock))),
+            Presented::Token(token) => {
+                let Some(permissions) = current.by_token(&token) else {
+                    return Ok(None);
+                };
+                permissions.use_token(&self.0.clock)?;
+                Ok(Some(permissions))
+            }
             Presented::Password { username, password } => {
                 let Some(known) = current.by_username(&username) else {
                     return Ok(None);
@@ -227,7 +246,13 @@ impl Authentication {
     /// Returns the browser session of a request.
     fn session(&self, headers: &HeaderMap) -> Session {
         let current = self.0.current.load();
-        self.0.sessions.find(&current, headers)
+        let session = self.0.sessions.find(&current, headers);
+        if let Session::Valid(permissions) = &session
+            && permissions.use_token(&self.0.clock).is_err()
+        {
+            return Session::Ended;
+        }
+        session
     }
 
     /// Checks the content of the sign-in form, and starts a session. Returns the permissions of the

@@ -1,5 +1,7 @@
 //! The pages on which operators create, suspend and delete a tenant, and manage its tokens. They need no script.
 
+pub mod own;
+
 use api::accounts::{AccountResponse, TenantState, TokenRole};
 use maud::{Markup, html};
 
@@ -41,20 +43,14 @@ pub fn page(frame: &Frame, account: &AccountResponse, can_delete: bool, request_
     let content = html! {
         p.up { a href=(Page::Tenants.path()) { "Tenants" } " / " a href=(tenant_link(tenant)) { (name(tenant)) } }
         h1 { "Account of " (name(tenant)) }
-        @for warning in &account.warnings { p.notice.wait role="status" { (warning) } }
-        @if let Some(issued) = &account.issued {
-            div.notice.fine role="status" {
-                strong { "Copy the new token now. It is not shown again." }
-                (copied("token", &issued.token))
-            }
-        }
+        (outcome(account))
         dl.facts { (fact("Plan", account.plan.as_deref().unwrap_or("none"))) (fact("State", state(account.state))) }
         @if account.state == TenantState::Deleted {
             p { "Its requests are rejected until " code { "spanmillctl tenant allow" } "." }
         } @else if frame.is_read_only {
-            section { h2 { "Tokens" } (tokens(account, None)) }
+            section { h2 { "Tokens" } (tokens(PATH, account, None)) }
         } @else {
-            section { h2 { "Tokens" } (tokens(account, Some(&once))) (issue_form(tenant, &once)) }
+            section { h2 { "Tokens" } (tokens(PATH, account, Some(&once))) (issue_form(PATH, tenant, &once, &TokenRole::ALL, "never, or 90d")) }
             section { (suspension(account)) }
             section { (deletion(tenant, can_delete)) }
         }
@@ -77,49 +73,72 @@ pub(crate) fn state(state: TenantState) -> Markup {
     html! { span.tag.bad[state != TenantState::Active] { (state.name()) } }
 }
 
-/// Renders the tokens. With the field `once`, it adds the forms that change them.
-fn tokens(account: &AccountResponse, once: Option<&Markup>) -> Markup {
-    if account.tokens.is_empty() {
-        return html! { p.dim { "It has no tokens. Credentials in files are not listed." } };
-    }
-    let choice = html! {
-        label.field { "Token" select name="id" required {
-            option value="" { "Choose one" }
-            @for token in &account.tokens { option value=(token.id) { (token.id) " " (token.name) } }
-        } }
-    };
-    let overlap = html! { label.field { "Old token stays valid for" input name="overlap" value="24h" size="14"; } };
+fn outcome(account: &AccountResponse) -> Markup {
     html! {
-        div.scroll { table.stacked {
-            thead { tr { @for head in ["Id", "Name", "Roles", "Issued", "Expires"] { th scope="col" { (head) } } } }
-            tbody { @for token in &account.tokens { tr {
-                th scope="row" { code { (token.id) } }
-                td data-head="Name" { (name(&token.name)) }
-                td data-head="Roles" { (token.role_names()) }
-                td data-head="Issued" { (date(&token.created_at)) }
-                td data-head="Expires" { @if let Some(time) = &token.expires_at { (date(time)) } @else { "never" } }
-            } } }
-        } }
-        @if let Some(once) = once {
-            details { summary { "Rotate a token" } (form(&account.tenant, "Rotate", &html! { (once) (choice) (overlap) (comment()) })) }
-            details { summary { "Revoke a token" } (form(&account.tenant, "Revoke", &html! { (choice) (comment()) })) }
+        @for warning in &account.warnings { p.notice.wait role="status" { (warning) } }
+        @if let Some(issued) = &account.issued {
+            div.notice.fine role="status" {
+                strong { "Copy the new token now. It is not shown again." }
+                (copied("token", &issued.token))
+            }
         }
     }
 }
 
-fn issue_form(tenant: &str, once: &Markup) -> Markup {
-    let fields = html! {
-        (once)
-        label.field { "Name" input name="name" maxlength="64"; }
-        label.field { "Expires after" input name="expires_in" size="14" placeholder="never, or 90d"; }
-        div.field role="group" aria-label="Roles" {
-            "Roles"
-            div.checkboxes { @for role in TokenRole::ALL {
-                label { input type="checkbox" name=(role.name()) checked[role == TokenRole::Write]; " " (role.name()) }
+/// Renders the tokens. With the field `once`, it adds the forms that change them at `path`.
+fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Markup {
+    if account.tokens.is_empty() && account.expired_tokens.is_empty() {
+        return html! { p.dim { "It has no tokens. Credentials in files are not listed." } };
+    }
+    let choice = |with_expired: bool| {
+        html! {
+            label.field { "Token" select name="id" required {
+                option value="" { "Choose one" }
+                @for token in &account.tokens { option value=(token.id) { (token.id) " " (token.name) } }
+                @if with_expired {
+                    @for token in &account.expired_tokens { option value=(token.id) { (token.id) " " (token.name) " (expired)" } }
+                }
             } }
         }
     };
-    html! { h3 { "New token" } (form(tenant, "Issue", &fields)) }
+    let overlap = html! { label.field { "Old token stays valid for" input name="overlap" value="24h" size="14"; } };
+    html! {
+        div.scroll { table.stacked {
+            thead { tr { @for head in ["Id", "Name", "Roles", "Issued", "Expires", "Last used"] { th scope="col" { (head) } } } }
+            tbody { @for token in account.tokens.iter().chain(&account.expired_tokens) { tr {
+                th scope="row" { code { (token.id) } }
+                td data-head="Name" { (name(&token.name)) }
+                td data-head="Roles" { (token.role_names()) }
+                td data-head="Issued" { (date(&token.created_at)) }
+                td data-head="Expires" { span {
+                    @if let Some(time) = &token.expires_at { (date(time)) } @else { "never" }
+                    @if account.expired_tokens.contains(token) { " " span.tag.bad { "expired" } }
+                } }
+                td data-head="Last used" title="This can be ten minutes behind." {
+                    @if let Some(time) = &token.last_used_at { (date(time)) } @else { span.dim { "no use recorded" } }
+                }
+            } } }
+        } }
+        @if let Some(once) = once {
+            @if path == PATH { details { summary { "Rotate a token" } (form(path, &account.tenant, "Rotate", &html! { (once) (choice(false)) (overlap) (comment()) })) } }
+            details { summary { "Revoke a token" } (form(path, &account.tenant, "Revoke", &html! { (choice(true)) (comment()) })) }
+        }
+    }
+}
+
+fn issue_form(path: &str, tenant: &str, once: &Markup, roles: &[TokenRole], hint: &str) -> Markup {
+    let fields = html! {
+        (once)
+        label.field { "Name" input name="name" maxlength="64"; }
+        label.field { "Expires after" input name="expires_in" size="14" placeholder=(hint); }
+        div.field role="group" aria-label="Roles" {
+            "Roles"
+            div.checkboxes { @for role in roles {
+                label { input type="checkbox" name=(role.name()) checked[*role == TokenRole::Write]; " " (role.name()) }
+            } }
+        }
+    };
+    html! { h3 { "New token" } (form(path, tenant, "Issue", &fields)) }
 }
 
 fn suspension(account: &AccountResponse) -> Markup {
@@ -131,7 +150,7 @@ fn suspension(account: &AccountResponse) -> Markup {
     html! {
         h2 { (step) }
         p { "While a tenant is suspended, its requests are rejected. Its data, settings and tokens stay." }
-        (form(&account.tenant, step, &comment()))
+        (form(PATH, &account.tenant, step, &comment()))
     }
 }
 
@@ -141,15 +160,15 @@ fn deletion(tenant: &str, can_delete: bool) -> Markup {
     html! {
         h2 { "Delete" }
         p { "This removes the tenant's data, settings and tokens, and cannot be undone. It takes up to a minute. Its usage for invoices stays for 13 months." }
-        @if can_delete { (form(tenant, "Delete", &field)) }
+        @if can_delete { (form(PATH, tenant, "Delete", &field)) }
         @else { p.dim { "To delete the tenant, open this page on the admin listener." } }
     }
 }
 
 /// Renders a form with one button, so that the Enter key cannot choose another step.
-fn form(tenant: &str, step: &str, fields: &Markup) -> Markup {
+fn form(path: &str, tenant: &str, step: &str, fields: &Markup) -> Markup {
     html! {
-        form.change method="post" action=(link(tenant)) autocomplete="off" {
+        form.change method="post" action=(Link::to(path).with("tenant", tenant)) autocomplete="off" {
             input type="hidden" name="tenant" value=(tenant);
             div.fields { (fields) }
             p.buttons { button name="step" value=(step.to_lowercase()) { (step) } }

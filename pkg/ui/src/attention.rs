@@ -14,6 +14,9 @@ use crate::tenants::tenant_link;
 
 const REFRESH_SECONDS: u32 = 15;
 
+/// Maximum number of notices about tokens. More would push the content of each page out of view.
+const MAX_TOKEN_NOTICES: usize = 3;
+
 /// Renders the list. `only` is the kind that was asked for; `largest` has the tenants to link to.
 pub fn page(
     frame: &Frame,
@@ -66,6 +69,16 @@ pub(crate) fn notices(frame: &Frame, current: Option<Page>) -> Markup {
             @for rules in &frame.harmful_rules {
                 p.notice.bad { strong { (rules.effect.title()) ". " } bdi { (rules.text()) } }
             }
+            @for item in frame.token_problems.iter().take(MAX_TOKEN_NOTICES) {
+                @let has_expired = item.kind == AttentionKind::ExpiredToken;
+                p.notice.bad[has_expired].wait[!has_expired] {
+                    strong { @if has_expired { "A token has expired. " } @else { "A token expires soon. " } }
+                    bdi { (item.text) }
+                }
+            }
+            @if frame.token_problems.len() > MAX_TOKEN_NOTICES {
+                p.notice.wait { (counted(frame.token_problems.len() as u64, "token")) " in all need a replacement." }
+            }
             @for item in &frame.reached_limits {
                 p.notice.wait {
                     strong { "A limit is reached. " } (item.text) " "
@@ -99,8 +112,10 @@ fn heading(kind: AttentionKind) -> &'static str {
         AttentionKind::SettingWarning => "Settings with warnings",
         AttentionKind::HarmfulRule => "Rules that cost metrics",
         AttentionKind::Destination => "Failing destinations",
+        AttentionKind::ExpiredToken => "Expired tokens in use",
         AttentionKind::AtLimit => "At a limit",
         AttentionKind::Discards => "Discarded spans",
+        AttentionKind::ExpiringToken => "Tokens that expire soon",
         AttentionKind::NearLimit => "Near a limit",
         AttentionKind::Other => "Other",
     }
@@ -143,7 +158,9 @@ fn row(item: &AttentionItem) -> Markup {
             }
             div.condition { bdi { (item.text) } }
             div.subject.dim {
-                @if !item.subject.is_empty() {
+                @if let Some(tenant) = item.tenant.as_ref().filter(|_| item.kind.is_about_token()) {
+                    a href=(crate::account::link(tenant)) { "Tokens" }
+                } @else if !item.subject.is_empty() {
                     @if matches!(item.kind, AttentionKind::RejectedSetting | AttentionKind::SettingWarning) { "seen on " }
                     code { (item.subject) }
                 }

@@ -67,6 +67,8 @@ pub struct Frame {
     pub signed_in_as: Option<String>,
     /// The limits that cost the tenant spans or detail now. Each gets a notice.
     pub reached_limits: Vec<AttentionItem>,
+    /// The tenant's tokens that expire soon or are rejected, the most urgent first.
+    pub token_problems: Vec<AttentionItem>,
     /// The rules that cost the tenant metrics now. Each entry gets a notice.
     pub harmful_rules: Vec<HarmfulRules>,
     /// The delivery of the tenant's metrics. Viewers without the attention list get a notice of a problem.

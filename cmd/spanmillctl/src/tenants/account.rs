@@ -124,13 +124,20 @@ fn text(account: &AccountResponse) -> String {
         account.tenant,
         account.state.name()
     );
-    if !account.tokens.is_empty() {
-        text += &Table::of(&account.tokens)
+    for (tokens, end) in [
+        (&account.tokens, "EXPIRES"),
+        (&account.expired_tokens, "EXPIRED"),
+    ] {
+        if tokens.is_empty() {
+            continue;
+        }
+        text += &Table::of(tokens)
             .left("ID", |it| &it.id)
             .left("NAME", |it| or_dash(&it.name))
             .left("ROLES", |it| it.role_names())
             .left("ISSUED", |it| &it.created_at)
-            .left("EXPIRES", |it| it.expires_at.as_deref().unwrap_or("never"))
+            .left(end, |it| it.expires_at.as_deref().unwrap_or("never"))
+            .left("LAST USED", |it| it.last_used_at.as_deref().unwrap_or("-"))
             .text();
     }
     // Writing to a string does not fail.

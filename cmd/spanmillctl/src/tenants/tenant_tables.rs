@@ -36,6 +36,7 @@ pub(super) fn list(response: &TenantsResponse) -> String {
         for item in &tenant.attention {
             let what = match item.kind {
                 AttentionKind::AtLimit => "is at a limit",
+                AttentionKind::ExpiredToken | AttentionKind::ExpiringToken => "needs a new token",
                 AttentionKind::HarmfulRule => "loses metrics",
                 _ => continue,
             };
@@ -107,6 +108,8 @@ pub(super) fn one(tenant: &TenantResponse) -> String {
         let what = match item.kind {
             AttentionKind::AtLimit => "at a limit",
             AttentionKind::NearLimit => "near a limit",
+            AttentionKind::ExpiredToken => "expired token",
+            AttentionKind::ExpiringToken => "expiring token",
             AttentionKind::HarmfulRule => "loses metrics",
             _ => continue,
         };

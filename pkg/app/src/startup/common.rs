@@ -79,6 +79,11 @@ impl<'a> Common<'a> {
 
         if let Some(authentication) = &authentication {
             http_api::accounts::accept_tokens(&stored_layers.accounts(), authentication.clone());
+            if let Some(operator) = &stored_layers.operator {
+                let authentication = authentication.clone();
+                let own = move || http_api::accounts::token_use::last_uses(&authentication);
+                operator.save_last_uses(own, shutdown);
+            }
         }
         let cluster = if config.is_clustered() {
             let internal = listeners

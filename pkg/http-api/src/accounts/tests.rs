@@ -20,6 +20,8 @@ use tower::ServiceExt as _;
 
 use super::*;
 
+mod expiry;
+
 /// In a credentials file, the second id would mean all tenants.
 const TENANTS: [&str; 2] = ["acme", "*"];
 
@@ -27,6 +29,7 @@ const TENANTS: [&str; 2] = ["acme", "*"];
 struct Process {
     layers: StoredLayers,
     router: Router,
+    authentication: Authentication,
 }
 
 /// A tenant in the model.
@@ -45,6 +48,7 @@ struct Token {
     secret: String,
     can_write: bool,
     lifetime: Option<u64>,
+    /// 0 once the account no longer has it.
     end: u64,
 }
 
@@ -97,7 +101,11 @@ impl Process {
         };
         let router =
             authentication.protect(routes, tenancy, |_, _| RequiredAccess::Tenant(Role::Write));
-        Self { layers, router }
+        Self {
+            layers,
+            router,
+            authentication,
+        }
     }
 
     async fn push(&self, tenant: &str, secret: &str) -> u16 {
@@ -173,15 +181,17 @@ impl Tenant {
                 (AccountChange::Resume(StateRequest::default()), true, None)
             }
             3 => {
-                self.end(&id, now);
+                self.end(&id, 0);
                 (
                     AccountChange::Revoke(RevokeRequest { id, comment }),
-                    is_valid,
+                    old.end > 0,
                     None,
                 )
             }
             4 => {
-                self.end(&id, now + seconds.unwrap_or(0));
+                if is_valid {
+                    self.end(&id, seconds.map_or(0, |seconds| now + seconds));
+                }
                 let request = RotateRequest {
                     id,
                     overlap: text,

@@ -110,8 +110,10 @@ fn condition(item: &AttentionItem) -> (AttentionKind, &str, &str) {
         | AttentionKind::SettingWarning
         | AttentionKind::HarmfulRule
         | AttentionKind::Other => (item.kind, tenant, &item.text),
-        AttentionKind::AtLimit | AttentionKind::NearLimit | AttentionKind::Discards => {
-            (item.kind, tenant, &item.subject)
-        }
+        AttentionKind::AtLimit
+        | AttentionKind::NearLimit
+        | AttentionKind::Discards
+        | AttentionKind::ExpiredToken
+        | AttentionKind::ExpiringToken => (item.kind, tenant, &item.subject),
     }
 }

@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::accounts::TenantState;
+use api::attention::AttentionItem;
 use api::tenants::{MissingNode, TenantResponse};
 use model::TenantId;
 use server::Authentication;
 
 use super::{ListQuery, Scope, Tenants};
+use crate::accounts::token_use;
+use crate::attention::merge_items;
 use crate::attention::tenant_rules::condition;
 
 /// Timeout for other nodes to say whether a tenant sends spans. A node that hangs must not hold up a change.
@@ -26,6 +29,14 @@ impl Tenants {
 
     pub(crate) fn authentication(&self) -> Option<&Authentication> {
         self.process.as_ref()?.authentication.as_ref()
+    }
+
+    /// Returns this node's items about the tokens of a tenant, or with `None` of all.
+    pub(crate) fn token_items(&self, tenant: Option<&TenantId>) -> Vec<AttentionItem> {
+        let authentication = self.authentication();
+        authentication
+            .map(|it| token_use::items(it, tenant))
+            .unwrap_or_default()
     }
 
     /// Returns when a deleted tenant was last allowed again, in milliseconds since the Unix epoch, or 0.
@@ -149,6 +160,12 @@ impl Tenants {
             missing,
             ..reported.unwrap_or_else(|| self.status_without_spans(tenant))
         };
+        // No node reports a silent tenant, but its tokens expire too.
+        let of_tokens = self.token_items(Some(tenant));
+        if !of_tokens.is_empty() {
+            status.attention.extend(of_tokens);
+            merge_items(&mut status.attention);
+        }
         let distributors = self
             .cluster
             .as_ref()

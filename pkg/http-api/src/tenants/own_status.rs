@@ -7,8 +7,9 @@ use api::tenants::TenantResponse;
 use crate::attention::harmful_rules;
 
 /// Reasons whose errors describe only the request. Other errors can name nodes or forwarders.
-const FAULTS_OF_REQUESTS: [&str; 5] = [
+const FAULTS_OF_REQUESTS: [&str; 6] = [
     "cancelled",
+    "expired_token",
     "malformed",
     "rate_limited",
     "too_large",
@@ -23,7 +24,7 @@ pub(crate) fn restrict_to_tenant(status: &mut TenantResponse) {
         matches!(
             item.kind,
             AttentionKind::AtLimit | AttentionKind::NearLimit | AttentionKind::Discards
-        )
+        ) || item.kind.is_about_token()
     });
     for item in &mut status.attention {
         if let Some(reason) = ui::discards::explain_to_customer(&item.subject) {

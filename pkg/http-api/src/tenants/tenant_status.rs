@@ -11,6 +11,7 @@ use remote_write::TenantStatus;
 use super::Tenants;
 use super::merge_nodes::NodeTenantStatus;
 use super::pagination::Sort;
+use crate::accounts::token_use;
 use crate::attention::harmful_rules::RuleFindings;
 use crate::attention::tenant_rules::{self, Recent};
 use api::tenants::{
@@ -160,7 +161,13 @@ impl Tenants {
         let totals = self.distributor.tenant_totals(tenant);
         let remote_write = self.remote_write.as_ref();
         let remote_write = remote_write.and_then(|parts| parts.status(tenant));
-        if overview.is_none() && totals.is_none() && remote_write.is_none() {
+        let authentication = self.authentication();
+        if overview.is_none()
+            && totals.is_none()
+            && remote_write.is_none()
+            && authentication
+                .is_none_or(|it| token_use::tenants_to_report(it, Some(tenant)).is_empty())
+        {
             return None;
         }
         let recent = self.recent(tenant, overview.as_ref(), totals.as_ref());
@@ -190,6 +197,9 @@ impl Tenants {
             add_overview(&mut response, overview);
         }
         response.attention = tenant_rules::items(&response, &recent);
+        response.attention.extend(self.token_items(Some(tenant)));
+        let expired = authentication.and_then(|it| token_use::rejected_requests(it, tenant));
+        response.rejected_requests.extend(expired);
         Some(NodeTenantStatus {
             status: response,
             has_series: is_helper == Some(false),

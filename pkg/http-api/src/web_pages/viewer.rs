@@ -46,6 +46,7 @@ pub(super) fn frame(ui: &Ui, request: &Parts) -> Frame {
     Frame {
         tenant: None,
         reached_limits: Vec::new(),
+        token_problems: Vec::new(),
         harmful_rules: Vec::new(),
         delivery: DeliveryState::default(),
         attention: Vec::new(),
@@ -96,7 +97,9 @@ impl FromRequestParts<Ui> for Viewer {
                     .iter_mut()
                     .for_each(HarmfulRules::restrict_to_tenant);
             }
-            frame.reached_limits = status.attention;
+            let items = status.attention.into_iter();
+            (frame.token_problems, frame.reached_limits) =
+                items.partition(|item| item.kind.is_about_token());
             frame
                 .reached_limits
                 .retain(|item| item.kind == AttentionKind::AtLimit);

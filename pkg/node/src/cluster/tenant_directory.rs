@@ -11,7 +11,6 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use distributor::DistributorMetrics;
 use generator::{Generator, shard_settings};
 use model::TenantId;
 use overrides::Overrides;
@@ -90,17 +89,18 @@ impl TenantDirectory {
         self.0.add_and_publish(&mut own, with_spans);
     }
 
-    /// Renews the announcement until shutdown. The generator must have restored its state.
+    /// Renews the announcement until shutdown. The generator must have restored its state. `with_requests` returns
+    /// the tenants whose status has requests to this node.
     pub fn keep_announcing(
         &self,
         role: Option<GeneratorRole>,
-        distributor: DistributorMetrics,
+        with_requests: impl Fn() -> Vec<TenantId> + Clone + Send + 'static,
         background: &ShutdownGroup,
     ) {
         let directory = self.clone();
         // The history of shards covers this interval and the time to spread.
         let interval = 2 * self.0.spread_time;
-        let announce = move || directory.announce_all(role.as_ref(), &distributor);
+        let announce = move || directory.announce_all(role.as_ref(), &with_requests());
         background.spawn_until_shutdown("tenant-announcements", async move {
             loop {
                 // A panic is logged.
@@ -110,7 +110,7 @@ impl TenantDirectory {
         });
     }
 
-    fn announce_all(&self, role: Option<&GeneratorRole>, distributor: &DistributorMetrics) {
+    fn announce_all(&self, role: Option<&GeneratorRole>, with_requests: &[TenantId]) {
         let mut with_series = HashSet::new();
         if let Some(role) = role {
             with_series.extend(role.generator.tenants());
@@ -121,11 +121,10 @@ impl TenantDirectory {
                     .map(|(tenant, _)| tenant),
             );
         }
-        let senders = distributor.rejected_spans();
         let mut own = self.0.own.write();
         own.announcement.set(DataKind::Series, with_series.iter());
         own.announcement
-            .set(DataKind::Requests, senders.iter().map(|(tenant, _)| tenant));
+            .set(DataKind::Requests, with_requests.iter());
         drop(own);
         self.announce_spans(role.map(|role| &role.generator));
     }

@@ -1,12 +1,16 @@
 //! Reads and changes the account in the record of a tenant.
 
+use std::sync::Arc;
+
 use api::accounts::{AccountResponse, NewToken, TenantState, TokenSummary};
 use api::overrides::ChangeRequest;
 use document_store::{PATCH_ATTEMPTS, back_off};
+use lifecycle::Shutdown;
 use model::TenantId;
 use serde_json::Value;
 
-use super::{OperatorChange, OperatorOverrides};
+use super::{OperatorChange, OperatorOverrides, own_tokens};
+use crate::accounts::last_use::LastUses;
 use crate::accounts::{Account, AccountChange, StoredToken};
 use crate::attribution::Attribution;
 use crate::error::UserOverridesError;
@@ -21,7 +25,24 @@ impl OperatorOverrides {
     /// If the store fails.
     pub async fn account(&self, tenant: &TenantId) -> Result<AccountResponse, UserOverridesError> {
         let loaded = self.records.load(tenant).await?;
-        Ok(self.describe_account(tenant, account_of(&loaded, self.records.now_ms())))
+        Ok(self.describe_account(tenant, account_of(&loaded)))
+    }
+
+    /// Saves the last use of tokens in the background, and at shutdown. `own` returns all tokens that this process
+    /// knows: their fingerprints, with the seconds since the Unix epoch of their last requests, or 0.
+    pub fn save_last_uses(
+        &self,
+        own: impl Fn() -> LastUses + Send + Sync + 'static,
+        shutdown: &Shutdown,
+    ) {
+        let (store, shutdown) = (Arc::clone(&self.last_use), shutdown.clone());
+        self.tasks
+            .spawn("token-use", async move { store.run(own, &shutdown).await });
+    }
+
+    /// Returns the times that all nodes have saved; `None` if they cannot be read. Cancel-safe.
+    pub async fn last_uses(&self) -> Option<Arc<LastUses>> {
+        Box::pin(self.last_use.read()).await
     }
 
     /// Stores a change with its entry in the history, and applies it in this process. If it issues a token, the
@@ -57,11 +78,12 @@ impl OperatorOverrides {
             back_off(attempt).await;
             let mut loaded = self.records.load(tenant).await?;
             let now_ms = self.records.now_ms();
-            let before = account_of(&loaded, now_ms);
+            let before = account_of(&loaded);
             let mut account = before.clone();
             if loaded.record.entry(&id).is_none()
                 && before.tokens.iter().all(|token| token.id != id)
             {
+                let change = &own_tokens::permitted(change, &author, &loaded.record, now_ms)?;
                 account.change(change, &id, hash, now_ms)?;
                 if account != before || matches!(change, AccountChange::Create(_)) {
                     let entry = Entry {
@@ -71,6 +93,7 @@ impl OperatorOverrides {
                         author: author.clone(),
                         ..self.settings_after(tenant, &loaded, change)?
                     };
+                    account.trim_expired(now_ms);
                     loaded.record.push(entry);
                     loaded.record.account = Some(account.clone());
                     if !self.commit(tenant, loaded).await? {
@@ -130,7 +153,13 @@ impl OperatorOverrides {
             roles: token.roles,
             created_at: rfc3339(token.created_ms),
             expires_at: token.expires_ms.map(rfc3339),
+            last_used_at: None,
         };
+        let now_ms = self.records.now_ms();
+        let (valid, expired): (Vec<_>, Vec<_>) = account
+            .tokens
+            .into_iter()
+            .partition(|token| token.is_valid(now_ms));
         AccountResponse {
             tenant: tenant.to_string(),
             state: if account.is_suspended {
@@ -139,15 +168,13 @@ impl OperatorOverrides {
                 TenantState::Active
             },
             plan: self.overrides.plan_of(tenant),
-            tokens: account.tokens.into_iter().map(summary).collect(),
+            tokens: valid.into_iter().map(summary).collect(),
+            expired_tokens: expired.into_iter().map(summary).collect(),
             ..AccountResponse::default()
         }
     }
 }
 
-/// Returns the account of a record, without the tokens that have expired.
-fn account_of(loaded: &Loaded, now_ms: i64) -> Account {
-    let mut account = loaded.record.account.clone().unwrap_or_default();
-    account.expire(now_ms);
-    account
+fn account_of(loaded: &Loaded) -> Account {
+    loaded.record.account.clone().unwrap_or_default()
 }

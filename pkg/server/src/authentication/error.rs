@@ -25,6 +25,9 @@ pub enum AccessError {
     /// Its credential is unknown or wrong.
     #[error("the credential is unknown or wrong")]
     UnknownCredential,
+    /// Its token has expired.
+    #[error("the token has expired: replace it with a new one")]
+    ExpiredToken,
     /// Its browser session has expired, or the credential has changed since.
     #[error("the session has ended: sign in again at /login")]
     SessionEnded,
@@ -61,6 +64,7 @@ impl AccessError {
             Self::NoCredential
             | Self::MalformedCredential
             | Self::UnknownCredential
+            | Self::ExpiredToken
             | Self::SessionEnded => StatusCode::UNAUTHORIZED,
             Self::Busy => StatusCode::SERVICE_UNAVAILABLE,
             Self::Role(_)
@@ -79,6 +83,7 @@ impl AccessError {
             Self::NoCredential => "no_credential",
             Self::MalformedCredential => "malformed_credential",
             Self::UnknownCredential => "unknown_credential",
+            Self::ExpiredToken => "expired_token",
             Self::SessionEnded => "session_ended",
             Self::Busy => "busy",
             Self::Role(_) | Self::Person(_) => "role",
@@ -95,6 +100,7 @@ impl AccessError {
             Self::NoCredential
             | Self::MalformedCredential
             | Self::UnknownCredential
+            | Self::ExpiredToken
             | Self::SessionEnded
             | Self::Unnamed(_) => Code::Unauthenticated,
             Self::Busy => Code::Unavailable,
@@ -111,6 +117,7 @@ impl AccessError {
             Self::NoCredential
             | Self::MalformedCredential
             | Self::UnknownCredential
+            | Self::ExpiredToken
             | Self::SessionEnded
             | Self::Unnamed(_)
             | Self::Role(_)

@@ -2,10 +2,12 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use model::TenantId;
 use settings::Secret;
 
+use super::error::AccessError;
 use super::metrics::AuthenticationMetrics;
 use super::password::{Digest, token_digest};
 use super::permissions::{Permissions, Role};
@@ -24,6 +26,33 @@ pub struct IssuedToken {
     pub roles: Vec<Role>,
     /// The end of its validity, in milliseconds since the Unix epoch.
     pub expires_ms: Option<i64>,
+    /// Its purpose.
+    pub name: String,
+    /// Whether it was issued for so short a time that its expiry needs no warning.
+    pub is_short_lived: bool,
+    /// Whether a rotation has set its end.
+    pub is_replaced: bool,
+}
+
+/// An issued token, with its requests to this process.
+#[derive(Debug)]
+pub struct KnownToken {
+    /// Its tenant.
+    pub tenant: TenantId,
+    /// The token.
+    pub token: IssuedToken,
+    digest: Digest,
+    credential: String,
+    token_use: Arc<TokenUse>,
+}
+
+/// The requests with one token since the start of the process.
+#[derive(Debug, Default)]
+pub(super) struct TokenUse {
+    /// The time of the last one, in seconds since the Unix epoch; 0 for none.
+    last_seconds: AtomicI64,
+    /// The number of those after its expiry.
+    rejected: AtomicU64,
 }
 
 /// The tokens of all tenants.
@@ -32,8 +61,42 @@ pub(super) struct IssuedTokens {
     pub(super) by_token: HashMap<Digest, Arc<Permissions>>,
     /// With the stored hash.
     pub(super) by_name: HashMap<String, (Arc<Permissions>, Secret)>,
-    /// The keys of each tenant in the other two maps.
-    keys: HashMap<TenantId, Vec<(Digest, String)>>,
+    pub(super) by_tenant: HashMap<TenantId, Vec<Arc<KnownToken>>>,
+}
+
+impl KnownToken {
+    /// Returns a number that identifies the token among those of all tenants. Unlike the id, no client can choose it.
+    pub fn fingerprint(&self) -> u64 {
+        self.digest
+            .iter()
+            .take(8)
+            .fold(0, |high, byte| high << 8 | u64::from(*byte))
+    }
+
+    /// Returns the time of the last request, even a rejected one, in seconds since the Unix epoch; 0 for none.
+    pub fn last_used_seconds(&self) -> i64 {
+        self.token_use.last_seconds.load(Relaxed)
+    }
+
+    /// Returns the number of requests that were rejected because it has expired.
+    pub fn rejected_requests(&self) -> u64 {
+        self.token_use.rejected.load(Relaxed)
+    }
+}
+
+impl TokenUse {
+    /// Records a request, and rejects it from `expires_ms` on.
+    pub(super) fn record(&self, now_ms: i64, expires_ms: Option<i64>) -> Result<(), AccessError> {
+        // With one write a second, cores do not compete for the cache line.
+        if self.last_seconds.load(Relaxed) != now_ms / 1_000 {
+            self.last_seconds.store(now_ms / 1_000, Relaxed);
+        }
+        if expires_ms.is_none_or(|end_ms| now_ms < end_ms) {
+            return Ok(());
+        }
+        self.rejected.fetch_add(1, Relaxed);
+        Err(AccessError::ExpiredToken)
+    }
 }
 
 impl IssuedTokens {
@@ -44,9 +107,10 @@ impl IssuedTokens {
         tokens: Vec<IssuedToken>,
         metrics: &AuthenticationMetrics,
     ) {
-        for (digest, name) in self.keys.remove(tenant).unwrap_or_default() {
-            self.by_token.remove(&digest);
-            self.by_name.remove(&name);
+        let before = self.by_tenant.remove(tenant).unwrap_or_default();
+        for known in &before {
+            self.by_token.remove(&known.digest);
+            self.by_name.remove(&known.credential);
         }
         for token in tokens {
             // No token matches a damaged hash.
@@ -54,14 +118,28 @@ impl IssuedTokens {
                 continue;
             };
             let requests = metrics.requests_of(METRIC_LABEL);
-            let permissions = Arc::new(Permissions::of_token(tenant, &token, requests));
-            let name = permissions.name().to_owned();
+            let same = before.iter().find(|known| known.digest == digest);
+            let token_use = same
+                .map(|known| Arc::clone(&known.token_use))
+                .unwrap_or_default();
+            let permissions = Arc::new(Permissions::of_token(
+                tenant,
+                &token,
+                Arc::clone(&token_use),
+                requests,
+            ));
+            let credential = permissions.name().to_owned();
             self.by_token.insert(digest, Arc::clone(&permissions));
-            self.by_name.insert(name.clone(), (permissions, token.hash));
-            self.keys
-                .entry(tenant.clone())
-                .or_default()
-                .push((digest, name));
+            self.by_name
+                .insert(credential.clone(), (permissions, token.hash.clone()));
+            let of_tenant = self.by_tenant.entry(tenant.clone()).or_default();
+            of_tenant.push(Arc::new(KnownToken {
+                tenant: tenant.clone(),
+                token,
+                digest,
+                credential,
+                token_use,
+            }));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The permissions of a credential: its tenants and its roles.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use model::{Clock, TenantId};
 use prometheus_client::metrics::counter::Counter;
@@ -9,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use telemetry::Expected as _;
 
 use super::config::{ALL, CredentialConfig};
-use super::issued_tokens::IssuedToken;
+use super::error::AccessError;
+use super::issued_tokens::{IssuedToken, TokenUse};
 use super::people::Group;
 
 /// A kind of request that a credential permits.
@@ -48,6 +50,8 @@ pub struct Permissions {
     /// The end of the validity, in milliseconds since the Unix epoch.
     expires_ms: Option<i64>,
     requests: Counter,
+    /// `None` unless this is an issued token.
+    token_use: Option<Arc<TokenUse>>,
     /// Empty unless this is the credential of a proxy.
     pub(super) groups: Vec<Group>,
 }
@@ -88,17 +92,24 @@ impl Permissions {
             groups: config.groups.iter().map(Group::new).collect(),
             roles: config.roles.clone(),
             expires_ms: None,
+            token_use: None,
             requests,
         }
     }
 
     /// Creates the permissions of an issued token. Unlike in a file, the id `*` means only the tenant of that name.
-    pub(super) fn of_token(tenant: &TenantId, token: &IssuedToken, requests: Counter) -> Self {
+    pub(super) fn of_token(
+        tenant: &TenantId,
+        token: &IssuedToken,
+        token_use: Arc<TokenUse>,
+        requests: Counter,
+    ) -> Self {
         Self {
             name: format!("{tenant}/{}", token.id),
             tenants: AllowedTenants::Only([tenant.clone()].into()),
             roles: token.roles.clone(),
             expires_ms: token.expires_ms,
+            token_use: Some(token_use),
             groups: Vec::new(),
             requests,
         }
@@ -112,6 +123,7 @@ impl Permissions {
             tenants,
             roles,
             expires_ms: None,
+            token_use: None,
             requests: self.requests.clone(),
             groups: Vec::new(),
         }
@@ -123,9 +135,28 @@ impl Permissions {
             .is_some_and(|end_ms| end_ms <= clock.corrected_millis())
     }
 
+    /// Records a request with an issued token, and rejects it if the token has expired.
+    pub(super) fn use_token(&self, clock: &Clock) -> Result<(), AccessError> {
+        match &self.token_use {
+            Some(token_use) => token_use.record(clock.corrected_millis(), self.expires_ms),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the name of the credential, for logs. It is not secret.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Returns the id of an issued token; `None` for other credentials.
+    pub fn token_id(&self) -> Option<&str> {
+        let (_, id) = self.name.split_once('/')?;
+        self.token_use.is_some().then_some(id)
+    }
+
+    /// Returns the end of the validity, in milliseconds since the Unix epoch.
+    pub fn expires_ms(&self) -> Option<i64> {
+        self.expires_ms
     }
 
     /// Returns the permitted tenants.

@@ -93,6 +93,7 @@ impl AccessError {
         match self {
             Self::NoCredential | Self::UnknownCredential | Self::SessionEnded => true,
             Self::MalformedCredential
+            | Self::ExpiredToken
             | Self::Busy
             | Self::Person(_)
             | Self::Role(_)
@@ -281,6 +282,7 @@ fn problem(error: &AccessError) -> String {
     match error {
         AccessError::NoCredential => "Enter a token, or a username and a password.".to_owned(),
         AccessError::UnknownCredential => "Wrong token, username or password.".to_owned(),
+        AccessError::ExpiredToken => "This token has expired. Use a new one.".to_owned(),
         AccessError::Busy => {
             "Too many passwords are being checked. Try again in a few seconds.".to_owned()
         }
