@@ -3,17 +3,16 @@
 //! [`AccessRules::reject_undeclared`] switches off other routes. Requests without a route have rules of their own, in
 //! `unrouted`.
 
+mod mounted;
 mod unrouted;
 
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
 
 use axum::Router;
-use axum::extract::{FromRequestParts, MatchedPath, Request};
+use axum::extract::FromRequestParts;
+use axum::http::Method;
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode};
-use axum::middleware::{Next, from_fn};
-use axum::response::IntoResponse as _;
 use distributor::{Distributor, UsageTracker};
 use percent_encoding::percent_decode_str;
 use query_api::TraceqlApi;
@@ -24,7 +23,6 @@ use server::{Access, Route};
 use crate::api_routes::OPERATIONS;
 use crate::listener::ListenerKind;
 use crate::openapi::operation::Operation;
-use crate::rejection::Rejection;
 use crate::{
     generator_commands, overrides_api, overrides_status, ring_status, status_pages, web_pages,
 };
@@ -146,23 +144,9 @@ impl AccessRules {
     }
 
     /// Switches off the routes of a listener that have no declaration, so the first test of such a route fails.
-    /// It compares only paths. Receivers and the internal listener have it only in debug builds, because each layer
-    /// costs allocations.
+    /// It compares only paths, and costs allocations, so listeners for spans use [`mount`](Self::mount).
     pub fn reject_undeclared(self: Arc<Self>, kind: ListenerKind, routes: Router) -> Router {
-        if kind.accepts_spans() && !cfg!(debug_assertions) {
-            return routes;
-        }
-        routes.layer(from_fn(move |request: Request, next: Next| {
-            let path = request.extensions().get::<MatchedPath>();
-            let is_undeclared = path.is_some_and(|path| !self.declares(kind, path.as_str()));
-            async move {
-                if is_undeclared {
-                    let message = "this route does not declare its access";
-                    return Rejection::new(StatusCode::NOT_IMPLEMENTED, message).into_response();
-                }
-                next.run(request).await
-            }
-        }))
+        mounted::switch_off(routes, move |path| !self.declares(kind, path))
     }
 
     fn routes(&self, kind: ListenerKind) -> &[Route] {

@@ -23,6 +23,7 @@ use server::body_reader::BODY_READ_TIMEOUT;
 use server::{Access, read_body};
 use telemetry::error_chain;
 
+use crate::access_rules::IsOperator;
 use crate::api_routes::ApiRoutes;
 use crate::openapi::errors::{API_OFF, OTHER_VERSION, STORE_FULL, TOO_LARGE};
 use crate::openapi::operation::Operation;
@@ -114,20 +115,11 @@ impl OperatorApi {
         if_match: Option<IfMatch>,
         duration: Duration,
     ) -> Result<ChangeResponse, Rejection> {
-        let mut dry_run = self.validate(tenant, change, if_match).await?;
+        let dry_run = self.validate(tenant, change, if_match).await?;
         let preview = self
             .tenants
-            .preview(tenant, dry_run.layer, &dry_run.config, duration)
-            .await;
-        let warnings = self
-            .tenants
-            .preview_warnings(tenant, &dry_run.config, &preview)
-            .await;
-        dry_run.response.warnings.extend(warnings);
-        Ok(ChangeResponse {
-            preview: Some(preview),
-            ..dry_run.response
-        })
+            .preview(tenant, dry_run, duration, IsOperator(true));
+        Ok(Box::pin(preview).await)
     }
 
     /// Makes a change, and logs it without its values.

@@ -43,10 +43,10 @@ const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum length of the warnings in the headers of a response, in bytes. Proxies limit all headers, often to 4 KiB.
 const MAX_WARNING_BYTES: usize = 2_048;
 
-/// State of the handlers.
+/// Changes tenants' own settings, for the API and for the form. Clones share the limit on the rate.
 #[derive(Clone, Debug)]
-struct Api {
-    overrides: UserOverrides,
+pub struct OverridesApi {
+    pub(crate) overrides: UserOverrides,
     tenancy: Tenancy,
     rate_limiter: Arc<Mutex<ChangeRateLimiter>>,
     failures: Arc<LogThrottle>,
@@ -67,17 +67,12 @@ struct ApiQuery {
     comment: String,
 }
 
-/// Returns the routes below a prefix. Without `overrides`, they respond that the API is disabled.
-pub fn routes(prefix: &str, overrides: Option<UserOverrides>, tenancy: Tenancy) -> Router {
+/// Returns the routes below a prefix. Without `api`, they respond that the API is disabled.
+pub fn routes(prefix: &str, api: Option<OverridesApi>) -> Router {
     let path = format!("{prefix}{PATH}");
-    match overrides {
+    match api {
         None => Router::new().route(&path, any(async || (StatusCode::NOT_FOUND, NOT_ENABLED))),
-        Some(overrides) => route_table(&path).router.with_state(Api {
-            overrides,
-            tenancy,
-            rate_limiter: Arc::default(),
-            failures: Arc::new(LogThrottle::new(FAILURE_LOG_INTERVAL)),
-        }),
+        Some(api) => route_table(&path).router.with_state(api),
     }
 }
 
@@ -86,7 +81,7 @@ pub(crate) fn declared_routes() -> Vec<Route> {
     route_table(PATH).routes
 }
 
-fn route_table(path: &str) -> RouteTable<Api> {
+fn route_table(path: &str) -> RouteTable<OverridesApi> {
     RouteTable::default()
         .get(path, Access::TenantReader, show)
         .post(path, Access::TenantAdmin, change)
@@ -97,7 +92,26 @@ fn route_table(path: &str) -> RouteTable<Api> {
         )
 }
 
-impl Api {
+impl OverridesApi {
+    /// Creates the API.
+    pub fn new(overrides: UserOverrides, tenancy: Tenancy) -> Self {
+        Self {
+            overrides,
+            tenancy,
+            rate_limiter: Arc::default(),
+            failures: Arc::new(LogThrottle::new(FAILURE_LOG_INTERVAL)),
+        }
+    }
+
+    /// Returns the permit for a change, or the time to wait and the reason.
+    pub(crate) fn permit(&self, tenant: &TenantId) -> Result<ChangePermit, (Duration, Rejection)> {
+        ChangePermit::take(&self.rate_limiter, tenant).map_err(|wait| {
+            let why =
+                format!("this tenant may make {BURST} changes at once, and then one a second");
+            (wait, Rejection::new(StatusCode::TOO_MANY_REQUESTS, why))
+        })
+    }
+
     /// Responds with a tenant's own settings. Clients send the body back, so the warnings are headers.
     fn own_settings(&self, tenant: &TenantId, stored: &StoredOverrides) -> Response {
         let warnings = warning_headers(&self.warnings(tenant)).into_iter();
@@ -105,14 +119,14 @@ impl Api {
         (AppendHeaders(warnings.map(|text| (WARNING, text))), body).into_response()
     }
 
-    fn warnings(&self, tenant: &TenantId) -> Vec<String> {
+    pub(crate) fn warnings(&self, tenant: &TenantId) -> Vec<String> {
         let warnings = self.overrides.warnings(tenant);
         warnings.iter().map(ToString::to_string).collect()
     }
 }
 
 async fn show(
-    State(api): State<Api>,
+    State(api): State<OverridesApi>,
     Query(query): Query<ApiQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Rejection> {
@@ -142,7 +156,7 @@ async fn show(
 }
 
 async fn change(
-    State(api): State<Api>,
+    State(api): State<OverridesApi>,
     Query(query): Query<ApiQuery>,
     origin: RequestOrigin,
     request: Request<Body>,
@@ -165,13 +179,11 @@ async fn change(
         }
     };
     let author = Some(origin.attribution(&query.comment)?);
-    let permit = match ChangePermit::take(&api.rate_limiter, &tenant) {
+    let permit = match api.permit(&tenant) {
         Ok(permit) => permit,
-        Err(wait) => {
+        Err((wait, rejection)) => {
             let headers = [(RETRY_AFTER, wait.as_secs_f64().ceil().to_string())];
-            let message =
-                format!("this tenant may make {BURST} changes at once, and then one a second\n");
-            return Ok((StatusCode::TOO_MANY_REQUESTS, headers, message).into_response());
+            return Ok((headers, rejection).into_response());
         }
     };
     let with_conflicts = query.skip_conflicting_overrides_check;
@@ -263,7 +275,12 @@ fn error_response(
 }
 
 /// Writes an audit log: one line for the request and one for each changed setting.
-fn log_change(tenant: &TenantId, origin: &RequestOrigin, method: &Method, changed: &Changed) {
+pub(crate) fn log_change(
+    tenant: &TenantId,
+    origin: &RequestOrigin,
+    method: &Method,
+    changed: &Changed,
+) {
     let version = |version: Option<&Version>| version.map_or("none".to_owned(), Version::to_string);
     tracing::info!(
         %tenant,
@@ -308,7 +325,7 @@ mod tests {
     async fn disabled_api_names_its_setting() {
         use tower::ServiceExt;
 
-        let router = routes("/tempo", None, Tenancy::default());
+        let router = routes("/tempo", None);
         for method in [Method::GET, Method::POST, Method::PATCH, Method::DELETE] {
             let request = Request::builder()
                 .method(method)

@@ -1,19 +1,25 @@
-//! Identifies the sender of a request, for audit lines in the log.
+//! Identifies the sender of a request, for audit lines in the log and for the rights that it may pass on.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use api::accounts::TokenRole;
 use axum::extract::FromRequestParts;
+use http::header::AUTHORIZATION;
 use http::request::Parts;
-use overrides::{Attribution, UserOverridesError};
+use overrides::{Attribution, TenantRights, UserOverridesError};
 use server::PeerAddress;
-use server::authentication::{Permissions, Role};
+use server::authentication::{PeerIdentity, Permissions, Role, SignedIn};
+
+use crate::accounts::role_of;
 
 /// The sender of a request. Handlers take it as an argument.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestOrigin {
     access: Option<Arc<Permissions>>,
     peer: Option<PeerAddress>,
+    /// The expiry of the client certificate, if that is the credential, in milliseconds since the Unix epoch.
+    certificate_end_ms: Option<i64>,
 }
 
 impl RequestOrigin {
@@ -25,6 +31,20 @@ impl RequestOrigin {
     /// Returns whether the sender has a role. Without authentication it has all.
     pub(crate) fn has(&self, role: Role) -> bool {
         self.access.as_ref().is_none_or(|access| access.has(role))
+    }
+
+    /// Returns the rights that the sender may pass on to a token. A session has those of its credential.
+    pub(crate) fn rights(&self) -> TenantRights {
+        let id = self.access.as_deref().and_then(Permissions::token_id);
+        let end_ms = self.access.as_deref().and_then(Permissions::expires_ms);
+        TenantRights {
+            token_id: id.map(str::to_owned),
+            roles: TokenRole::ALL
+                .into_iter()
+                .filter(|role| self.has(role_of(*role)))
+                .collect(),
+            expires_ms: end_ms.or(self.certificate_end_ms),
+        }
     }
 
     /// Returns the sender and its comment, for the history of overrides.
@@ -43,9 +63,38 @@ impl<S: Sync> FromRequestParts<S> for RequestOrigin {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        let has_other_credential = parts.headers.contains_key(AUTHORIZATION)
+            || parts.extensions.get::<SignedIn>().is_some();
+        let certificate = parts.extensions.get::<Arc<PeerIdentity>>();
         Ok(Self {
+            certificate_end_ms: certificate
+                .filter(|_| !has_other_credential)
+                .map(|it| it.expires_ms),
             access: parts.extensions.get::<Arc<Permissions>>().cloned(),
             peer: parts.extensions.get::<PeerAddress>().copied(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn certificate_bounds_tokens_only_if_it_is_the_credential() {
+        let certificate = Arc::new(PeerIdentity {
+            expires_ms: 7,
+            ..PeerIdentity::default()
+        });
+        let request = || http::Request::builder().extension(Arc::clone(&certificate));
+        for (request, want) in [
+            (request(), Some(7)),
+            (request().header(AUTHORIZATION, "Bearer a"), None),
+            (request().extension(SignedIn), None),
+        ] {
+            let (mut parts, ()) = request.body(()).unwrap().into_parts();
+            let Ok(origin) = RequestOrigin::from_request_parts(&mut parts, &()).await;
+            assert_eq!(origin.rights().expires_ms, want);
+        }
     }
 }

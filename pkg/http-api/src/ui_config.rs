@@ -27,6 +27,9 @@ pub struct UiConfig {
     /// URL at which clients reach OTLP over HTTP, with its path, such as
     /// `https://spans.example.com/v1/traces`. Default: empty.
     pub public_otlp_http_url: String,
+    /// Whether a tenant's admins list, issue and revoke its tokens on its page, within the roles and the lifetime of
+    /// their own credential. Needs authentication and `overrides.operator_api.enabled`. Default: false.
+    pub own_tokens: bool,
 }
 
 impl Default for UiConfig {
@@ -37,6 +40,7 @@ impl Default for UiConfig {
             trace_url: String::new(),
             public_otlp_grpc_url: String::new(),
             public_otlp_http_url: String::new(),
+            own_tokens: false,
         }
     }
 }

@@ -3,6 +3,7 @@
 
 mod account_form;
 mod denied;
+mod own_forms;
 mod receiver_urls;
 mod settings_form;
 mod span_pages;
@@ -42,7 +43,9 @@ use crate::listener::OpenListener;
 use crate::missing_service::{MissingQuery, MissingServices};
 use crate::openapi::operation::Operation;
 use crate::operator_api::OperatorApi;
+use crate::overrides_api::OverridesApi;
 use crate::rejection::Rejection;
+use crate::request_origin::RequestOrigin;
 use crate::ring_status;
 use crate::services_api::{ServiceQuery, Services};
 use crate::tenants::cardinality::CardinalityQuery;
@@ -66,6 +69,8 @@ pub struct Ui {
     pub tenants: Option<Tenants>,
     /// `None` if settings cannot be changed on this listener.
     pub operator_api: Option<OperatorApi>,
+    /// `None` if tenants cannot change their own settings on this listener.
+    pub overrides_api: Option<OverridesApi>,
     /// Deletes tenants once the saved state is restored. Only the admin listener has it.
     pub deletion: Option<(TenantDeletionService, Readiness)>,
     /// The settings of all tenants.
@@ -144,7 +149,7 @@ fn tenant_pages() -> RouteTable<Ui> {
 
 /// Declares the pages that need [`Ui::tenants`].
 fn operator_pages() -> RouteTable<Ui> {
-    RouteTable::default()
+    own_forms::pages()
         .get("/attention", Access::Staff, start_page::attention)
         .get("/tenants", Access::Staff, tenants)
         .get(ui::usage::PATH, Access::Staff, usage)
@@ -335,12 +340,12 @@ async fn choose_tenant(State(ui): State<Ui>, request: Parts) -> Response {
 
 async fn usage(
     State(ui): State<Ui>,
-    Query(query): Query<crate::usage::UsageQuery>,
+    Query(query): Query<crate::usage::PageQuery>,
     request: Parts,
 ) -> Response {
     let frame = viewer::frame(&ui, &request);
     match query.report(ui.operator_api.as_ref()).await {
-        Ok(report) => render(&request.headers, ui::usage::page(&frame, &report)),
+        Ok((report, view)) => render(&request.headers, ui::usage::page(&frame, &report, &view)),
         Err(rejection) => {
             let status =
                 StatusCode::from_u16(rejection.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -372,6 +377,7 @@ async fn tenants(State(ui): State<Ui>, Query(query): Query<ListQuery>, request: 
 async fn tenant(
     State(ui): State<Ui>,
     Query(query): Query<TenantQuery>,
+    origin: RequestOrigin,
     viewer: Viewer,
 ) -> Response {
     let Some(tenants) = ui.tenants.as_ref().expected() else {
@@ -415,6 +421,8 @@ async fn tenant(
                 form: form.as_ref(),
                 usage: usage.as_ref(),
                 warning: warning.as_deref(),
+                has_own_tokens: !is_operator && ui.own_tokens(&origin).is_ok(),
+                has_own_settings: !is_operator && ui.own_settings(&origin).is_ok(),
             },
         )
     })

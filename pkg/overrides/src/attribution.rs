@@ -1,5 +1,6 @@
 //! The author, the reason and the kind of a change, for the history.
 
+use api::accounts::TokenRole;
 use serde::{Deserialize, Serialize};
 use strum::Display;
 
@@ -16,6 +17,23 @@ pub struct Attribution {
     /// The action for the entry of a tenant's own settings.
     #[serde(skip)]
     pub(crate) action: Action,
+    /// Whether the tenant itself has changed its tokens. These entries have their own limit in the history.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_tenant: bool,
+    /// The bounds of a tenant's change of its tokens; `None` for an operator.
+    #[serde(skip)]
+    pub(crate) rights: Option<Box<TenantRights>>,
+}
+
+/// The rights of the credential with which a tenant changes its tokens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TenantRights {
+    /// Its id, if it is a token of the account.
+    pub token_id: Option<String>,
+    /// Its roles.
+    pub roles: Vec<TokenRole>,
+    /// The end of its validity, in milliseconds since the Unix epoch.
+    pub expires_ms: Option<i64>,
 }
 
 /// The cause of a version.
@@ -56,7 +74,17 @@ impl Attribution {
         Ok(Self {
             credential: credential.map(str::to_owned),
             comment: comment.to_owned(),
-            action: Action::Change,
+            ..Self::default()
         })
+    }
+
+    /// Marks a change of tokens as the tenant's own, which its rights bound.
+    #[must_use]
+    pub fn by_tenant(self, rights: TenantRights) -> Self {
+        Self {
+            is_tenant: true,
+            rights: Some(Box::new(rights)),
+            ..self
+        }
     }
 }

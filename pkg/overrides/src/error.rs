@@ -87,6 +87,12 @@ pub enum UserOverridesError {
     /// No valid token has the id. The message lacks it, because it may be the secret by mistake.
     #[error("this tenant has no valid token with this id")]
     UnknownToken,
+    /// A tenant's credential does not permit a change of its account.
+    #[error("{0}")]
+    Forbidden(String),
+    /// A tenant has issued this many tokens in the last hour.
+    #[error("You can issue {0} tokens in an hour. Try again later, or ask your operator.")]
+    TooManyNewTokens(usize),
     /// The process is stopping.
     #[error("spanmill is stopping; try again")]
     Stopping,
@@ -114,6 +120,8 @@ impl UserOverridesError {
                 StatusCode::NOT_FOUND
             }
             Self::Broken(_) | Self::DamagedRecord(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Forbidden(_) => StatusCode::FORBIDDEN,
+            Self::TooManyNewTokens(_) => StatusCode::TOO_MANY_REQUESTS,
             Self::VersionRequired => StatusCode::PRECONDITION_REQUIRED,
             Self::VersionMismatch => StatusCode::PRECONDITION_FAILED,
             Self::Conflicting(_) | Self::NameInUse(_) | Self::TenantExists | Self::LaterRecord => {

@@ -32,8 +32,8 @@ pub(crate) const FORMAT: u64 = 1;
 /// writes the record, so it has to reject such a record.
 pub(crate) const FORMAT_WITH_ACCOUNT: u64 = 2;
 
-/// Maximum number of changes in the history of a layer. Each layer has its own, so that a tenant cannot
-/// displace the operator's entries.
+/// Maximum number of changes in the history of a layer. Each layer has its own, and so have the tenant's changes of
+/// its tokens, so that a tenant cannot displace the operator's entries.
 const MAX_CHANGES: usize = 100;
 
 /// Maximum number of unconfirmed entries. Each is a write in progress or a failed one.
@@ -163,6 +163,20 @@ impl Record {
         self.history.iter().find(|entry| entry.id == id)
     }
 
+    /// Returns the number of tokens that the tenant has issued after a time; the maximum if some of them may be dropped.
+    pub(crate) fn issued_by_tenant_after(&self, time_ms: i64) -> usize {
+        let recent = self
+            .history
+            .iter()
+            .filter(|it| it.author.is_tenant && it.time_ms > time_ms);
+        if recent.clone().any(|entry| entry.is_baseline) {
+            return usize::MAX;
+        }
+        recent
+            .filter(|entry| entry.action == Action::IssueToken)
+            .count()
+    }
+
     /// Returns the version of a layer, or 0.
     pub(crate) fn version(&self, layer: ChangedLayer) -> u64 {
         self.entries(layer)
@@ -208,7 +222,7 @@ impl Record {
     ) -> Result<TimedSettings, UserOverridesError> {
         let is_dropped = self
             .entries(layer)
-            .any(|entry| entry.is_baseline && entry.version > version);
+            .any(|entry| entry.is_baseline && !entry.author.is_tenant && entry.version > version);
         if version != 0 && (is_dropped || self.layer_of(version).is_none()) {
             return Err(UserOverridesError::NotInHistory(version));
         }
@@ -226,6 +240,10 @@ impl Record {
             let mut before = &empty;
             for entry in self.entries(layer) {
                 scheduler::checkpoint()?;
+                if entry.author.is_tenant {
+                    // It changed no settings, and the entries before it may be dropped.
+                    before = &entry.settings;
+                }
                 history.extend((!entry.is_baseline).then(|| entry.describe(before)));
                 before = &entry.settings;
             }
@@ -239,11 +257,21 @@ impl Record {
     }
 
     fn trim_layers(&mut self) {
-        for layer in [ChangedLayer::Operator, ChangedLayer::Api] {
-            let count = self.entries(layer).count();
+        for (layer, is_tenant) in [
+            (ChangedLayer::Operator, false),
+            (ChangedLayer::Operator, true),
+            (ChangedLayer::Api, false),
+        ] {
+            let is_selected =
+                |entry: &Entry| entry.is_in(layer) && entry.author.is_tenant == is_tenant;
+            let count = self
+                .history
+                .iter()
+                .filter(|entry| is_selected(entry))
+                .count();
             // The extra entry is the baseline for the difference of the oldest change.
-            let kept = self.trim(MAX_CHANGES + 1, |entry| entry.is_in(layer));
-            if let Some(oldest) = self.history.iter_mut().find(|entry| entry.is_in(layer)) {
+            let kept = self.trim(MAX_CHANGES + 1, is_selected);
+            if let Some(oldest) = self.history.iter_mut().find(|entry| is_selected(entry)) {
                 oldest.is_baseline |= kept < count || kept > MAX_CHANGES;
             }
         }

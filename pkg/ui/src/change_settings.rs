@@ -2,6 +2,7 @@
 //! own for results and the whole history. It needs no script.
 
 pub(crate) mod history;
+pub mod own;
 
 use std::collections::BTreeMap;
 
@@ -66,6 +67,8 @@ pub struct Input {
     pub seen: Vec<String>,
     /// Whether to make the change, and not only preview it.
     pub applies: bool,
+    /// Whether a tenant confirms that its values replace the operator's.
+    pub overrides_operator: bool,
 }
 
 /// The result of sending the form.
@@ -113,7 +116,7 @@ fn fields_and_history(frame: &Frame, form: &Form, changes: usize) -> Markup {
                 Ok((current, history)) => {
                     (seen_versions(history))
                     // The tenant's page shows these values already.
-                    @if changes > RECENT_CHANGES { (current_settings(current, &form.input)) }
+                    @if changes > RECENT_CHANGES { (current_settings("Set by operators, above the plan and the runtime file", current, &form.input)) }
                     @else if !current.settings.is_empty() { p { a href=(frame.link(PATH)) { "Remove earlier changes, or see when they expire" } } }
                 }
                 Err(why) => {
@@ -150,10 +153,7 @@ fn fields(form: &Form) -> Markup {
                 label.field { (label) input name={ "limit." (setting) } value=[input.limits.get(*setting)] inputmode="numeric" size="12" placeholder="unchanged"; }
             }
         }
-        label.field for="set" { "Other settings" }
-        // HTML drops the first line break of a text area.
-        textarea #set name="set" rows="3" spellcheck="false" autocapitalize="none" aria-describedby="set-help"
-            placeholder="metrics_generator.collection_interval: 30s" { "\n" (input.set) }
+        (yaml_field("Other settings", "metrics_generator.collection_interval: 30s", input))
         p.dim.help #set-help {
             "YAML as in the runtime file, or one dotted path on each line. A list replaces the whole list."
             @if !form.secrets.is_empty() {
@@ -162,8 +162,27 @@ fn fields(form: &Form) -> Markup {
         }
         div.fields {
             label.field { "Expires after" input name="expires_in" value=(input.expires_in) size="14" placeholder="never, or 24h"; }
-            label.field.wide { "Comment" input name="comment" value=(input.comment) maxlength="1024" placeholder="The reason, for the history"; }
+            (comment(input))
         }
+        (buttons())
+    }
+}
+
+fn yaml_field(label: &str, example: &str, input: &Input) -> Markup {
+    html! {
+        label.field for="set" { (label) }
+        // HTML drops the first line break of a text area.
+        textarea #set name="set" rows="3" spellcheck="false" autocapitalize="none" aria-describedby="set-help"
+            placeholder=(example) { "\n" (input.set) }
+    }
+}
+
+fn comment(input: &Input) -> Markup {
+    html! { label.field.wide { "Comment" input name="comment" value=(input.comment) maxlength="1024" placeholder="The reason, for the history"; } }
+}
+
+fn buttons() -> Markup {
+    html! {
         // The Enter key presses the first button, so that one must change nothing.
         p.buttons {
             button name="preview" value="" { "Preview" }
@@ -173,12 +192,12 @@ fn fields(form: &Form) -> Markup {
     }
 }
 
-fn current_settings(current: &OverridesResponse, input: &Input) -> Markup {
+fn current_settings(title: &str, current: &OverridesResponse, input: &Input) -> Markup {
     let mut settings = Vec::new();
     collect_settings(&current.settings, &[], &mut settings);
     html! {
         @if !settings.is_empty() {
-            p.dim { "Set by operators, above the plan and the runtime file" }
+            p.dim { (title) }
             table.stacked {
                 thead { tr { @for head in ["Setting", "Value", "Expires", "Action"] { th scope="col" { (head) } } } }
                 tbody { @for (keys, setting) in settings {

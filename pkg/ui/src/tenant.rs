@@ -34,6 +34,10 @@ pub struct Extras<'a> {
     pub usage: Option<&'a Result<TenantUsageResponse, String>>,
     /// The warning that the tenant is unknown or deleted.
     pub warning: Option<&'a str>,
+    /// Whether to link to the form for the tenant's own tokens.
+    pub has_own_tokens: bool,
+    /// Whether to link to the form for the tenant's own settings.
+    pub has_own_settings: bool,
 }
 
 /// Renders the page about one tenant.
@@ -49,6 +53,8 @@ pub fn page(
         form,
         usage,
         warning,
+        has_own_tokens,
+        has_own_settings,
     } = extras;
     let limits: Vec<&LimitUse> = response
         .condition
@@ -77,6 +83,8 @@ pub fn page(
                 (fact("State", crate::account::state(response.state)))
                 (fact("Spans", rate(response.spans.per_second)))
                 (fact("Delivery of metrics", delivery(response)))
+                @if has_own_tokens { (fact("Tokens", html! { a href=(frame.link(crate::account::own::PATH)) { "Manage your tokens" } })) }
+                @if has_own_settings { (fact("Settings", html! { a href=(frame.link(change_settings::own::PATH)) { "Change your settings" } })) }
                 @if form.is_some() {
                     (fact("Account", html! { a href=(crate::account::link(&response.tenant)) { "Tokens, suspension and deletion" } }))
                 }
@@ -129,7 +137,7 @@ fn rejected_requests(frame: &Frame, response: &TenantResponse) -> Markup {
                 @if frame.is_customer() {
                     @if let Some(reason) = discards::explain_to_customer(&rejected.reason) { (reason.what) ". " (reason.advice) }
                     // The other errors name the operator's settings, or repeat the reason.
-                    @if matches!(rejected.reason.as_str(), "malformed" | "unsupported") { " Last error: " (rejected.last_error) }
+                    @if matches!(rejected.reason.as_str(), "expired_token" | "malformed" | "unsupported") { " Last error: " (rejected.last_error) }
                 } @else {
                     "Last error: " (rejected.last_error) ". "
                     @if let Some(setting) = &rejected.setting { "Raise " code { (setting) } "." }

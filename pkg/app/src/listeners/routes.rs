@@ -14,13 +14,14 @@ use http_api::log_level::LogLevels;
 use http_api::missing_service::MissingServices;
 use http_api::node_service::NodeService;
 use http_api::operator_api::{self, OperatorApi};
+use http_api::overrides_api::{self, OverridesApi};
 use http_api::services_api::Services;
 use http_api::status_pages::Pages;
 use http_api::tenant_jobs::TenantJobs;
 use http_api::web_pages::{self, Ui};
 use model::TenantId;
 use node::ShutdownGroup;
-use node::cluster::{HomeCalls, ScrapeProxy, StreamCalls};
+use node::cluster::{HomeCalls, PeerOverrides, ScrapeProxy, StreamCalls};
 use node::operator_commands::OperatorCommands;
 use node::push_services::{NodePushService, PUSH_SERVICE, push_record_routes};
 use node::readiness::Stage;
@@ -31,8 +32,8 @@ use scheduler::{MemoryLimit, Scheduler};
 use server::grpc::Health;
 use server::nodes::NODE_PUSH_SERVICE;
 use server::{
-    Authentication, DirectRoute, ListenerRoutes, MemoryBudget, NodeAuthentication, RequestMetrics,
-    Tenancy,
+    Authentication, DeclaredRouter, DirectRoute, ListenerRoutes, MemoryBudget, NodeAuthentication,
+    RequestMetrics, Tenancy,
 };
 use telemetry::Expected as _;
 
@@ -89,7 +90,6 @@ impl Routes<'_> {
                 queries: self.config.query_frontend.job_class(),
             };
             let routes = self.routes_for(*kind, address);
-            let routes = Arc::clone(&self.rules).reject_undeclared(*kind, routes);
             // The last wrapper runs first: rejected requests are measured, but start no job.
             let routes = jobs.wrap(*kind, routes);
             let routes = self.with_access_control(*kind, routes);
@@ -169,13 +169,17 @@ impl Routes<'_> {
     }
 
     fn routes_for(&self, kind: ListenerKind, address: SocketAddr) -> Router {
+        let declared = |routes| Arc::clone(&self.rules).reject_undeclared(kind, routes);
         match kind {
-            ListenerKind::Internal => self.internal(),
-            ListenerKind::Api => self.described(self.api(address), address),
-            ListenerKind::Admin => self.admin(address),
+            ListenerKind::Internal => self.rules.mount(kind, self.internal()),
+            ListenerKind::Api => declared(self.described(self.api(address), address)),
+            ListenerKind::Admin => declared(self.admin(address)),
             // Only configured receivers have a port.
             _ => match self.receiver(kind).expected() {
-                Some(routes) => self.pages.readiness.serves_from(Stage::Running, routes),
+                Some(routes) => {
+                    let routes = self.rules.mount(kind, routes);
+                    self.pages.readiness.serves_from(Stage::Running, routes)
+                }
                 None => Router::new(),
             },
         }
@@ -193,10 +197,12 @@ impl Routes<'_> {
         self.pages.readiness.serves_from(Stage::Joining, routes)
     }
 
-    fn internal(&self) -> Router {
+    fn internal(&self) -> DeclaredRouter {
+        let readiness = &self.pages.readiness;
+        let once_restored = |routes| readiness.serves_declared_from(Stage::Joining, routes);
         let limit = self.config.server.grpc_server_max_recv_msg_size.as_usize();
         let nodes = NodeAuthentication::new(&self.config.node_authentication);
-        let mut router = Router::new();
+        let mut router = DeclaredRouter::default();
         let mut services: &[_] = &[];
         if self.pages.ring.is_some()
             && let Some(tenants) = self.pages.tenants.clone().expected()
@@ -209,10 +215,12 @@ impl Routes<'_> {
                 services: self.services.clone(),
                 queries: self.queries.clone(),
             };
-            router = self.once_restored(service.routes(nodes.clone(), limit));
+            router = once_restored(service.routes(nodes.clone(), limit));
         }
         if let Some(cluster) = &self.services.cluster {
-            router = router.merge(self.once_restored(cluster.heartbeat_routes(nodes.clone())));
+            router = router.merge(once_restored(cluster.heartbeat_routes(nodes.clone())));
+            let layers = self.stored_layers.clone();
+            router = router.merge(PeerOverrides::routes(layers, nodes.clone()));
             if self.distributor.is_some() {
                 // Served from the start, so that the records are there before the first push.
                 router = router.merge(push_record_routes(
@@ -253,7 +261,7 @@ impl Routes<'_> {
                     ))
                     .merge(proxy.node_routes(nodes).expected().unwrap_or_default());
             }
-            router = router.merge(self.once_restored(routes));
+            router = router.merge(once_restored(routes));
         }
         if let Some(node_pushes) = &self.node_pushes {
             services = &[PUSH_SERVICE, NODE_PUSH_SERVICE];
@@ -271,7 +279,7 @@ impl Routes<'_> {
             .status_routes(self.pages.clone())
             .merge(self.once_restored(deletion.merge(backup)))
             .merge(self.operator_routes())
-            .merge(self.ui(None));
+            .merge(self.ui(None, None));
         if let Some(ring) = &self.pages.ring {
             router = router.merge(http_api::ring_status::admin_routes(ring.clone()));
             if let Some(commands) = self.operator_commands.clone() {
@@ -327,7 +335,7 @@ impl Routes<'_> {
     }
 
     /// Returns the web pages. `api_prefix` is `None` if the listener does not have the API for queries.
-    fn ui(&self, api_prefix: Option<&String>) -> Router {
+    fn ui(&self, api_prefix: Option<&String>, overrides_api: Option<OverridesApi>) -> Router {
         if !self.config.ui.enabled {
             return Router::new();
         }
@@ -335,6 +343,7 @@ impl Routes<'_> {
         let has_form = api_prefix.is_none() || self.authentication.is_some();
         let ui = Ui {
             operator_api: self.operator_api().filter(|_| has_form),
+            overrides_api,
             deletion: api_prefix
                 .is_none()
                 .then(|| (self.deletion.clone(), self.pages.readiness.clone())),
@@ -366,6 +375,8 @@ impl Routes<'_> {
         };
         // Series that are not restored yet would look like ended series to a scraper.
         let scrape = scrape.map(|routes| self.once_restored(routes));
+        let own = self.stored_layers.own.clone();
+        let own = own.map(|overrides| OverridesApi::new(overrides, self.tenancy));
         let mut pages = self.pages.clone();
         let ui =
             if self.tenancy.multitenancy_enabled && self.authentication.is_none() {
@@ -382,7 +393,7 @@ impl Routes<'_> {
                     _ => Router::new(),
                 }
             } else {
-                self.ui(Some(prefix))
+                self.ui(Some(prefix), own.clone())
             };
         // Without authentication, nothing distinguishes operators from clients on this port.
         let changes = self
@@ -395,17 +406,13 @@ impl Routes<'_> {
             .merge(self.status_routes(pages))
             .merge(scrape.unwrap_or_default())
             .merge(ui)
-            .merge(traceql.clone().grpc_routes())
+            .merge(traceql.clone().grpc_routes().into_router())
             .merge(traceql.routes(prefix))
-            .merge(http_api::overrides_api::routes(
-                prefix,
-                self.stored_layers.own.clone(),
-                self.tenancy,
-            ))
+            .merge(overrides_api::routes(prefix, own))
     }
 
     /// Returns the routes of a receiver; `None` if it is not configured or does not use HTTP.
-    fn receiver(&self, kind: ListenerKind) -> Option<Router> {
+    fn receiver(&self, kind: ListenerKind) -> Option<DeclaredRouter> {
         let distributor = self.distributor.as_ref()?;
         let receivers = &self.config.distributor.receivers;
         let otlp = receivers.otlp.as_ref().map(|otlp| &otlp.protocols);

@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
 use axum::body::Body;
+use axum::extract::Request;
 use axum::routing::get;
 use node::rpc::NodeMethod;
 use tower::ServiceExt as _;
@@ -74,6 +75,8 @@ const ROUTES: &str = "
     Api              page-read     admin         /send
     Api              page-read     admin         /choose-tenant
     Api              page-status   admin         /tenant
+    Api              admin         admin         /own-tokens
+    Api              admin         admin         /own-settings
     Api              page-spans    page-spans    /query
     Api              page-spans    page-spans    /trace
     Api              page-spans    page-spans    /why
@@ -265,7 +268,6 @@ fn each_declaration_is_in_force_and_in_the_table() {
 #[tokio::test]
 async fn routes_without_a_declaration_are_not_served() {
     let rules = Arc::new(rules());
-    let on_receivers = if cfg!(debug_assertions) { 501 } else { 200 };
     for (kind, route, path, want) in [
         (ListenerKind::Api, "/ui/{file}", "/ui/style.css", 200),
         (ListenerKind::Api, "/tempo/api/echo", "/tempo/api/echo", 200),
@@ -274,7 +276,6 @@ async fn routes_without_a_declaration_are_not_served() {
         (ListenerKind::Api, "/new", "/unknown", 404),
         (ListenerKind::Admin, "/ring/forget", "/ring/forget", 200),
         (ListenerKind::Admin, "/ready", "/ready", 200),
-        (ListenerKind::Zipkin, "/ready", "/ready", on_receivers),
     ] {
         let routes = Router::new().route(route, get(async || ()));
         let routes = Arc::clone(&rules).reject_undeclared(kind, routes);

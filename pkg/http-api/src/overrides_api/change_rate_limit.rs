@@ -24,7 +24,7 @@ pub(super) struct ChangeRateLimiter {
 
 /// A token for one change. Dropping it returns the token, unless the change was made.
 #[derive(Debug)]
-pub(super) struct ChangePermit {
+pub(crate) struct ChangePermit {
     rate_limiter: Arc<Mutex<ChangeRateLimiter>>,
     tenant: TenantId,
     is_used: bool,
@@ -45,7 +45,7 @@ impl ChangePermit {
     }
 
     /// Uses up the token, because the change was made.
-    pub(super) fn use_up(mut self) {
+    pub(crate) fn use_up(mut self) {
         self.is_used = true;
     }
 }

@@ -84,7 +84,7 @@ pub(crate) struct SurveyRequest {
     dropped: Vec<String>,
     /// Whether the tenant itself asks.
     #[serde(default)]
-    is_own: bool,
+    pub(super) is_own: bool,
 }
 
 impl SurveyRequest {

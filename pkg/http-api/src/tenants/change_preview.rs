@@ -8,7 +8,7 @@ mod summary;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::overrides::{Preview, SeriesEstimate};
+use api::overrides::{ChangeResponse, Preview, SeriesEstimate};
 use api::tenants::{MissingNode, TrialSummary};
 use axum::http::StatusCode;
 use base64::Engine as _;
@@ -16,8 +16,9 @@ use base64::engine::general_purpose::STANDARD;
 use model::TenantId;
 use node::cluster::{gather, merge_responses};
 use node::rpc::{Audience, Call, NodeMethod};
-use overrides::{HistogramMode, ProposedLayer, TenantConfig};
+use overrides::{DryRun, HistogramMode, ProposedLayer, TenantConfig};
 use registry::{Limits, Survey};
+use scheduler::JobClass;
 use serde::{Deserialize, Serialize};
 
 use self::series_estimate::{Comparison, Replaced};
@@ -25,6 +26,7 @@ use super::Tenants;
 use super::cardinality::{MAX_TRIAL_DURATION, SurveyRequest};
 use super::merge_nodes::merge_survey;
 use super::processor_trial::{TRIAL, TRIAL_MARGIN, add_summary, finish};
+use crate::access_rules::IsOperator;
 use crate::attention::limits::{LIMITS, Proposal};
 use crate::rejection::Rejection;
 use crate::tenant_jobs::OPERATORS;
@@ -38,6 +40,15 @@ pub(crate) const COMPARE_SETTINGS: Call<ComparisonRequest, Result<NodeComparison
 /// Timeout for other nodes to report the present traffic.
 const TRAFFIC_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// A trial that a tenant asks for. It takes none of the operators' places.
+const OWN_TRIAL: JobClass = JobClass {
+    name: "own-trial",
+    max_running: 1,
+    max_running_per_tenant: 1,
+    niceness: JobClass::REQUEST.niceness,
+    ..TRIAL
+};
+
 /// The request to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ComparisonRequest {
@@ -45,6 +56,9 @@ pub(crate) struct ComparisonRequest {
     proposed: ProposedLayer,
     /// Duration of the trial in milliseconds.
     for_ms: u64,
+    /// Whether the tenant itself asks.
+    #[serde(default)]
+    is_own: bool,
 }
 
 /// The result on one node.
@@ -59,40 +73,55 @@ pub(crate) struct NodeComparison {
 }
 
 impl Tenants {
-    /// Estimates the effect of a layer that results in the settings `next`. Cancel-safe: trials end if this is canceled.
+    /// Adds the estimated effect to a valid change. Cancel-safe: trials end if this is canceled.
     pub(crate) async fn preview(
         &self,
         tenant: &TenantId,
-        proposed: ProposedLayer,
-        next: &TenantConfig,
+        dry_run: DryRun,
         duration: Duration,
-    ) -> Preview {
+        IsOperator(is_operator): IsOperator,
+    ) -> ChangeResponse {
+        let (next, mut response) = (&*dry_run.config, dry_run.response);
         let now = self.overrides.for_tenant(tenant);
         let mut missing = Vec::new();
         let request = ComparisonRequest {
             tenant: tenant.to_string(),
-            proposed,
+            proposed: dry_run.layer,
+            is_own: !is_operator,
             for_ms: u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
         };
         let estimate = self
             .estimate_change(tenant, request, &now, next, &mut missing)
             .await;
-        let estimate = estimate.map_err(|rejection| rejection.why);
+        // Errors of the server and the list of missing data name the operator's nodes.
+        let estimate = estimate.map_err(|rejection| match rejection.status {
+            500.. if !is_operator => "the service is busy; try again".to_owned(),
+            _ => rejection.why,
+        });
+        let hides_missing = !is_operator && !std::mem::take(&mut missing).is_empty();
         let mut summary = summary::sentences(&now, next, &estimate, &missing);
+        summary.extend(hides_missing.then(|| {
+            "Some of your data is missing from this preview. Try again later.".to_owned()
+        }));
         let limits = generator::limits(next);
         if estimate.is_err() && limits != generator::limits(&now) {
             summary.extend(self.effect_of_limits(tenant, limits).await);
         }
-        Preview {
+        let preview = Preview {
             summary,
             series_limit: limits.max_active_series,
             estimate: estimate.ok().map(|(estimate, _)| estimate),
             missing,
-        }
+        };
+        response
+            .warnings
+            .extend(self.preview_warnings(tenant, next, &preview).await);
+        response.preview = Some(preview);
+        response
     }
 
     /// Returns the warnings of a preview: limits that would reject the present traffic, and labels that keep growing.
-    pub(crate) async fn preview_warnings(
+    async fn preview_warnings(
         &self,
         tenant: &TenantId,
         next: &TenantConfig,
@@ -130,7 +159,7 @@ impl Tenants {
         next: &TenantConfig,
         missing: &mut Vec<MissingNode>,
     ) -> Result<(SeriesEstimate, u64), Rejection> {
-        let mut comparison = None;
+        let (mut comparison, is_own) = (None, request.is_own);
         if shape_of_series(now) != shape_of_series(next) {
             comparison = Some(self.compare_on_all_nodes(request, missing).await?);
         }
@@ -138,12 +167,10 @@ impl Tenants {
             .as_ref()
             .map(Comparison::dropped_labels)
             .unwrap_or_default();
+        let mut survey = SurveyRequest::new(tenant, dropped);
+        survey.is_own = is_own;
         let live = self
-            .survey_all(
-                self.cluster.as_ref(),
-                SurveyRequest::new(tenant, dropped),
-                missing,
-            )
+            .survey_all(self.cluster.as_ref(), survey, missing)
             .await?;
         Ok(series_estimate::estimate(
             &live,
@@ -214,6 +241,11 @@ impl Tenants {
             .clone()
             .ok_or_else(Rejection::unknown_tenant)?;
         let overrides = self.overrides.clone();
+        let (owner, class) = if request.is_own {
+            (request.tenant.clone(), OWN_TRIAL)
+        } else {
+            (OPERATORS.to_owned(), TRIAL)
+        };
         let work = async move {
             let duration = Duration::from_millis(request.for_ms).min(MAX_TRIAL_DURATION);
             scheduler::restart_deadline(duration + TRIAL_MARGIN);
@@ -235,7 +267,7 @@ impl Tenants {
                 after: encode(result.survey),
             })
         };
-        self.scheduler.run(OPERATORS, TRIAL, work).await?
+        self.scheduler.run(&owner, class, work).await?
     }
 }
 

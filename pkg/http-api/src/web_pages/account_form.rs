@@ -29,9 +29,18 @@ pub(super) struct AccountQuery {
 }
 
 /// The names and values of a form.
-struct Fields(Vec<(String, String)>);
+pub(super) struct Fields(Vec<(String, String)>);
 
 impl Fields {
+    pub(super) fn parse(body: &[u8]) -> Self {
+        Self(form_urlencoded::parse(body).into_owned().collect())
+    }
+
+    /// Returns the number by which a repetition of the form is recognized.
+    pub(super) fn request_id(&self) -> Option<u64> {
+        self.text("request").parse().ok()
+    }
+
     /// Returns a value; `None` if it is blank.
     fn get(&self, name: &str) -> Option<String> {
         let (_, value) = self.0.iter().find(|(key, _)| key == name)?;
@@ -42,7 +51,7 @@ impl Fields {
         self.get(name).unwrap_or_default()
     }
 
-    fn change(&self) -> Result<AccountChange, Rejection> {
+    pub(super) fn change(&self) -> Result<AccountChange, Rejection> {
         let (id, comment) = (self.text("id"), self.text("comment"));
         Ok(match self.text("step").as_str() {
             "create" => AccountChange::Create(CreateRequest {
@@ -104,7 +113,7 @@ pub(super) async fn submit(
         Ok(body) => body,
         Err(rejection) => return rejection.into_response(),
     };
-    let fields = Fields(form_urlencoded::parse(&body).into_owned().collect());
+    let fields = Fields::parse(&body);
     // There is no redirect, because only this response can show a new token.
     let account = Box::pin(perform(&ui, &origin, &fields)).await;
     page(&ui, frame, account)
@@ -118,7 +127,7 @@ async fn perform(
     let api = ui.operator_api.as_ref().ok_or_else(disabled)?;
     let tenant = TenantId::parse(&fields.text("tenant"))?;
     if fields.text("step") != "delete" {
-        let request_id = fields.text("request").parse().ok();
+        let request_id = fields.request_id();
         return Box::pin(api.change_account(&tenant, fields.change()?, request_id, origin)).await;
     }
     let Some((deletion, _)) = &ui.deletion else {

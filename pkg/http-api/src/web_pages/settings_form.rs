@@ -31,7 +31,7 @@ const MAX_KEYS: usize = 16;
 #[derive(Debug, Deserialize)]
 pub(super) struct SavedQuery {
     /// The version that the viewer has just stored.
-    saved: Option<u64>,
+    pub(super) saved: Option<u64>,
 }
 
 /// Returns an empty form; `None` if the viewer cannot see stored settings here.
@@ -163,8 +163,14 @@ async fn perform(
 ) -> Result<ChangeResponse, Rejection> {
     let comment = input.comment.clone();
     let change = if input.version.is_empty() {
+        let settings = merge_patch(input, "Other settings").map_err(Rejection::bad_request)?;
+        if settings.is_empty() {
+            return Err(Rejection::bad_request(
+                "Enter a setting, mark one to unset, or choose a plan.",
+            ));
+        }
         OperatorChange::Patch(ChangeRequest {
-            settings: merge_patch(input).map_err(Rejection::bad_request)?,
+            settings,
             expires_in: Some(input.expires_in.clone()).filter(|text| !text.trim().is_empty()),
             comment,
             name: None,
@@ -199,13 +205,14 @@ fn explain_conflict(rejection: Rejection) -> Rejection {
     Rejection::new(StatusCode::PRECONDITION_FAILED, why)
 }
 
-fn parse_input(body: &[u8]) -> Input {
+pub(super) fn parse_input(body: &[u8]) -> Input {
     let mut input = Input::default();
     for (name, value) in form_urlencoded::parse(body).into_owned() {
         match name.as_str() {
             "set" => input.set = value,
             "unset" => input.unset.push(value),
             "seen" => input.seen.push(value),
+            "override" => input.overrides_operator = true,
             "plan" => input.plan = value,
             "expires_in" => input.expires_in = value,
             "comment" => input.comment = value,
@@ -222,15 +229,16 @@ fn parse_input(body: &[u8]) -> Input {
     input
 }
 
-fn merge_patch(input: &Input) -> Result<Map<String, Value>, String> {
+/// Returns the change that the fields ask for. `label` names the text area in errors.
+pub(super) fn merge_patch(input: &Input, label: &str) -> Result<Map<String, Value>, String> {
     let mut patch = Map::new();
     for keys in &input.unset {
         let keys: Vec<String> =
             serde_json::from_str(keys).map_err(|_| "unset must be a list of keys")?;
         insert(&mut patch, &keys, Value::Null)?;
     }
-    let typed = settings::read_str("Other settings", input.set.as_str())
-        .map_err(|problems| problems.summary())?;
+    let typed =
+        settings::read_str(label, input.set.as_str()).map_err(|problems| problems.summary())?;
     match typed.to_json() {
         Value::Null => {}
         Value::Object(entries) => {
@@ -241,7 +249,7 @@ fn merge_patch(input: &Input) -> Result<Map<String, Value>, String> {
                 insert(&mut patch, &Vec::from_iter(path.split('.').map(str::to_owned)), value)?;
             }
         }
-        _ => return Err("Write each setting with a colon and a space, as in metrics_generator.max_active_series: 2000".to_owned()),
+        _ => return Err("Write each setting with a colon and a space, as in metrics_generator.collection_interval: 30s".to_owned()),
     }
     for limit in &LIMITS {
         if let Some(text) = input.limits.get(limit.setting) {
@@ -263,9 +271,6 @@ fn merge_patch(input: &Input) -> Result<Map<String, Value>, String> {
         name => Some(name.into()),
     };
     patch.extend(plan.map(|plan| ("plan".to_owned(), plan)));
-    if patch.is_empty() {
-        return Err("Enter a setting, mark one to unset, or choose a plan.".to_owned());
-    }
     Ok(patch)
 }
 

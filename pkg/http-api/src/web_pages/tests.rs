@@ -15,6 +15,7 @@ fn ui(multitenancy_enabled: bool) -> Ui {
     };
     Ui {
         operator_api: None,
+        overrides_api: None,
         deletion: None,
         config: Arc::default(),
         services: Services {

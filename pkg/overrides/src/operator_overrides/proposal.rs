@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use settings::{Problem, duration};
 use tenant_config::TenantConfig;
 
-use super::OperatorChange;
+use super::{DryRun, OperatorChange};
 use crate::attribution::Action;
 use crate::current_overrides::Overrides;
 use crate::error::{UserOverridesError, invalid};
@@ -23,7 +23,7 @@ use crate::record::{Entry, Record, difference, json_length, rfc3339};
 use crate::snapshot::Snapshot;
 use crate::snapshot::setting_warnings::SettingWarning;
 use crate::user_document::document_limits::check_lengths;
-use crate::user_document::{UserDocument, canonical, check_size};
+use crate::user_document::{ChangedSetting, UserDocument, canonical, check_size};
 
 /// Maximum number of a tenant's changes that wait for their expiry.
 const MAX_TEMPORARY_CHANGES: usize = 16;
@@ -89,6 +89,45 @@ impl ProposedLayer {
         // In a stopped job, a valid expression has a problem, too.
         scheduler::checkpoint()?;
         checked.map_err(UserOverridesError::Invalid)
+    }
+}
+
+impl DryRun {
+    /// Describes a tenant's change of its own settings, without warnings about the operator's. The caller must be a job.
+    ///
+    /// # Errors
+    ///
+    /// If the settings are invalid.
+    pub fn of_own_settings(
+        overrides: &Overrides,
+        tenant: &TenantId,
+        document: &UserDocument,
+        changes: Vec<ChangedSetting>,
+    ) -> Result<Self, UserOverridesError> {
+        let layer = ProposedLayer {
+            layer: ChangedLayer::Api,
+            settings: document.as_json().as_object().cloned().unwrap_or_default(),
+        };
+        let state = layer.state(overrides, tenant)?;
+        let mut warnings = state.setting_warnings(Some(tenant));
+        warnings.retain(|warning| warning.layer == LayerName::Api);
+        let changes = changes.into_iter().map(|it| SettingChange {
+            path: it.path,
+            before: it.before,
+            after: it.after,
+        });
+        let response = ChangeResponse {
+            tenant: tenant.to_string(),
+            layer: ChangedLayer::Api,
+            changes: changes.collect(),
+            warnings: warnings.iter().map(ToString::to_string).collect(),
+            ..ChangeResponse::default()
+        };
+        Ok(Self {
+            response,
+            layer,
+            config: Arc::clone(state.for_tenant(tenant)),
+        })
     }
 }
 

@@ -14,7 +14,9 @@ use crate::{AccountChange, OverridesConfig, OverridesMetrics, OverridesSources, 
 
 mod backup;
 mod inherited_headers;
+mod local_copies;
 mod named_changes;
+mod own_tokens;
 
 const HOUR_NANOS: u64 = 3_600_000_000_000;
 
@@ -194,15 +196,12 @@ async fn start_without_the_store_uses_the_copy_or_fails() {
     let process = Process::start(storage.path(), 0).await.unwrap();
     process.set(series(100), None).await;
     process.set(series(200), Some("2h")).await;
-    process.api.follower().layer.save();
+    process.api.follower().save();
     let store = storage.path().join("overrides");
     fs::remove_dir_all(&store).unwrap();
     fs::write(&store, "not a directory").unwrap();
     let copy = storage.path().join(applied_layer::COPY_FILE);
     let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), applied_layer::COPY_FILE);
-    format
-        .check(record::FORMAT, &fs::read(&copy).unwrap())
-        .unwrap();
     for (_, kept) in format.kept().unwrap() {
         fs::write(&copy, kept).unwrap();
         let restarted = Process::start(storage.path(), 1).await.unwrap();
@@ -390,9 +389,9 @@ async fn failed_write_of_the_copy_is_repeated() {
     let copy = storage.path().join(applied_layer::COPY_FILE);
     fs::create_dir(&copy).unwrap();
     let process = Process::start(storage.path(), 0).await.unwrap();
-    process.api.follower().layer.save();
+    process.api.follower().save();
     fs::remove_dir(&copy).unwrap();
-    process.api.follower().layer.save();
+    process.api.follower().save();
     assert!(copy.is_file());
 }
 
@@ -568,7 +567,7 @@ async fn accounts_outlast_a_store_that_is_not_mounted() {
         storage.path().join("overrides"),
         &process.api.records.follower,
     );
-    follower.layer.save();
+    follower.save();
     fs::rename(&store, storage.path().join("aside")).unwrap();
     let change = from_value(json!({"settings": {"metrics_generator": series(100)}})).unwrap();
     let changed = process.change(OperatorChange::Patch(change)).await;

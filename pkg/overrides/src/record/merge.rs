@@ -92,7 +92,13 @@ impl Record {
     }
 
     fn lacks(&self, entry: &Entry) -> bool {
-        !entry.id.is_empty() && self.entry(&entry.id).is_none() && !self.has_dropped(entry.time_ms)
+        // The entries of the tenant and of operators are dropped separately.
+        let is_dropped = self.entries(Operator).any(|it| {
+            it.is_baseline
+                && it.author.is_tenant == entry.author.is_tenant
+                && it.time_ms >= entry.time_ms
+        });
+        !entry.id.is_empty() && self.entry(&entry.id).is_none() && !is_dropped
     }
 
     fn covers(&self, other: &Self) -> bool {
@@ -155,7 +161,7 @@ impl Record {
             },
         );
         // After a merge, entries are not in the order of their times. So any time can be among the dropped ones.
-        let may_have_dropped = |time_ms| self.is_trimmed() && self.changed_ms() >= time_ms;
+        let may_have_dropped = |time_ms| self.has_dropped(i64::MIN) && self.changed_ms() >= time_ms;
         let is_known = |token: &StoredToken| {
             own.tokens.iter().any(|it| it.id == token.id)
                 || self.entry(&token.id).is_some()

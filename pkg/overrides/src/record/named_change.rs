@@ -38,7 +38,7 @@ impl Record {
     /// Returns whether old changes by operators have been dropped.
     pub(crate) fn is_trimmed(&self) -> bool {
         self.entries(ChangedLayer::Operator)
-            .any(|entry| entry.is_baseline)
+            .any(|entry| entry.is_baseline && !entry.author.is_tenant)
     }
 
     /// Returns the settings without the last change of a name; `None` if the history does not have one.

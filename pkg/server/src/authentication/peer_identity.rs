@@ -18,6 +18,8 @@ pub struct PeerIdentity {
     pub alternative_names: Vec<String>,
     /// Common names of the subject.
     pub common_names: Vec<String>,
+    /// The end of the certificate's validity, in milliseconds since the Unix epoch.
+    pub expires_ms: i64,
 }
 
 impl PeerIdentity {
@@ -41,9 +43,11 @@ impl PeerIdentity {
                 _ => None,
             })
             .collect();
+        let end = certificate.validity().not_after.to_unix_duration();
         Self {
             alternative_names,
             common_names,
+            expires_ms: i64::try_from(end.as_millis()).unwrap_or(i64::MAX),
         }
     }
 }
@@ -57,4 +61,22 @@ fn common_name(attribute: &AttributeTypeAndValue) -> Option<String> {
     let text = str::from_utf8(attribute.value.value()).ok();
     text.filter(|_| attribute.oid == COMMON_NAME && is_text)
         .map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn identity_ends_with_its_certificate() {
+        let mut parameters = rcgen::CertificateParams::default();
+        parameters.not_after = rcgen::date_time_ymd(2030, 1, 1);
+        let certificate = parameters
+            .self_signed(&rcgen::KeyPair::generate().unwrap())
+            .unwrap();
+        assert_eq!(
+            PeerIdentity::of(certificate.der()).expires_ms,
+            1_893_456_000_000
+        );
+    }
 }

@@ -280,6 +280,7 @@ async fn certificate_is_recognized_by_its_names() {
     let peer = |alternative: &[&str], common: &[&str]| PeerIdentity {
         alternative_names: alternative.iter().map(ToString::to_string).collect(),
         common_names: common.iter().map(ToString::to_string).collect(),
+        ..PeerIdentity::default()
     };
     for (peer, want) in [
         (peer(&["spiffe://mesh/agent"], &[]), Ok("mesh")),

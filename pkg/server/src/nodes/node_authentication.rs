@@ -165,6 +165,7 @@ mod tests {
         let peer = PeerIdentity {
             alternative_names: vec!["node.cluster".to_owned()],
             common_names: vec!["collector".to_owned()],
+            ..PeerIdentity::default()
         };
         let both = config(ONE, OTHER, &["node.cluster"]);
         let by_name = config("", "", &["collector"]);

@@ -21,14 +21,14 @@ struct Model {
 }
 
 impl Process {
-    async fn export(&self) -> BackupPart {
+    pub(super) async fn export(&self) -> BackupPart {
         BackupPart {
             content: self.api.export(&acme()).await.unwrap(),
             ..BackupPart::default()
         }
     }
 
-    async fn import(&self, part: &BackupPart) -> bool {
+    pub(super) async fn import(&self, part: &BackupPart) -> bool {
         let plan = self
             .api
             .plan_import(&acme(), part, Tombstone::default())
@@ -42,7 +42,7 @@ impl Process {
     }
 
     /// Changes the account, and returns the id of a new token.
-    async fn step(&self, change: AccountChange) -> Option<String> {
+    pub(super) async fn step(&self, change: AccountChange) -> Option<String> {
         let changed = Box::pin(self.api.change_account(
             &acme(),
             &change,
@@ -56,11 +56,11 @@ impl Process {
     }
 }
 
-fn issue() -> AccountChange {
+pub(super) fn issue() -> AccountChange {
     AccountChange::Issue(from_value(json!({"roles": ["write"]})).unwrap())
 }
 
-fn revoke(id: &str) -> AccountChange {
+pub(super) fn revoke(id: &str) -> AccountChange {
     AccountChange::Revoke(from_value(json!({"id": id})).unwrap())
 }
 
@@ -336,7 +336,7 @@ async fn forall_restores_a_tenant_is_reported_while_its_record_is_older() {
             }
         }
         if random.random() {
-            process.api.follower().layer.save();
+            process.api.follower().save();
             process = Process::start(storage.path(), hour).await.unwrap();
         }
         process.api.records.follower.poll().await.unwrap();

@@ -1,0 +1,164 @@
+//! Tokens that tenants issue and revoke themselves.
+
+use api::accounts::{IssueRequest, TokenRole};
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::backup::{issue, revoke};
+use super::*;
+use crate::TenantRights;
+
+const NEVER: u64 = u64::MAX;
+
+/// A credential: a bit for each role, and the hour of its expiry.
+#[derive(Clone, Debug, PartialEq)]
+struct Credential {
+    id: Option<String>,
+    roles: u8,
+    end: u64,
+}
+
+const IN_A_FILE: Credential = Credential {
+    id: None,
+    roles: 15,
+    end: NEVER,
+};
+
+impl Credential {
+    fn rights(&self) -> TenantRights {
+        let roles = TokenRole::ALL.into_iter().enumerate();
+        let roles = roles.filter(|(bit, _)| (self.roles >> bit) & 1 == 1);
+        TenantRights {
+            token_id: self.id.clone(),
+            roles: roles.map(|(_, role)| role).collect(),
+            expires_ms: i64::try_from(self.end).ok().map(|hour| hour * 3_600_000),
+        }
+    }
+
+    /// Makes a change. Returns the id of a new token, or the status of the error.
+    async fn make(&self, process: &Process, change: AccountChange) -> Result<Option<String>, u16> {
+        let (tenant, author) = (acme(), Attribution::default().by_tenant(self.rights()));
+        let changed = process
+            .api
+            .change_account(&tenant, &change, None, "", "", author);
+        let account = Box::pin(changed)
+            .await
+            .map_err(|error| error.http_status().as_u16())?;
+        Ok(account.issued.map(|token| token.id))
+    }
+}
+
+#[tokio::test]
+async fn forall_credentials_only_tokens_that_are_no_stronger_are_issued_and_revoked() {
+    for seed in 0..20 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let storage = tempfile::tempdir().unwrap();
+        let process = Process::start(storage.path(), 1).await.unwrap();
+        let certificate = Credential {
+            id: None,
+            roles: 7,
+            end: 15,
+        };
+        let (mut known, mut valid) = (vec![IN_A_FILE, certificate], Vec::<Credential>::new());
+        for hour in 2..26 {
+            process.limits_at(hour);
+            valid.retain(|token| token.end > hour);
+            let actor = known.iter().choose(&mut random).unwrap().clone();
+            let is_valid = actor.end > hour && (actor.id.is_none() || valid.contains(&actor));
+            let old = valid.iter().choose(&mut random).cloned();
+            let (change, token) = if let Some(old) = old.filter(|_| random.random_bool(0.4)) {
+                (revoke(old.id.as_ref().unwrap()), old)
+            } else {
+                let hours = random
+                    .random_bool(0.6)
+                    .then(|| random.random_range(1..20_u64));
+                let end = hours.map_or(actor.end, |hours| hour + hours);
+                let new = Credential {
+                    id: None,
+                    roles: random.random_range(1..16),
+                    end,
+                };
+                let request = IssueRequest {
+                    roles: new.rights().roles,
+                    expires_in: hours.map(|hours| format!("{hours}h")),
+                    ..IssueRequest::default()
+                };
+                (AccountChange::Issue(request), new)
+            };
+            let may = is_valid && token.roles & !actor.roles == 0 && token.end <= actor.end;
+            match (actor.make(&process, change).await, may) {
+                (Ok(None), true) => valid.retain(|other| *other != token),
+                (Ok(id), true) => {
+                    valid.push(Credential { id, ..token });
+                    known.extend(valid.last().cloned());
+                }
+                (Err(403), false) => {}
+                other => panic!("seed {seed}, hour {hour}: {actor:?} {token:?} {other:?}"),
+            }
+            let record = process.api.records.load(&acme()).await.unwrap().record;
+            let now_ms = process.api.records.now_ms();
+            let stored = record.account.unwrap_or_default().tokens.into_iter();
+            let stored = stored.filter(|it| it.expires_ms.is_none_or(|ms| ms > now_ms));
+            let stored = stored.map(|it| TenantRights {
+                token_id: Some(it.id),
+                roles: it.roles,
+                expires_ms: it.expires_ms,
+            });
+            let want = Vec::from_iter(valid.iter().map(Credential::rights));
+            assert_eq!(Vec::from_iter(stored), want, "seed {seed}, hour {hour}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn limits_stop_new_tokens_but_neither_revocations_nor_the_operator() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 1).await.unwrap();
+    for (hour, accepted, status) in [(2, 20, 429), (3, 4, 400)] {
+        process.limits_at(hour);
+        for _ in 0..accepted {
+            IN_A_FILE.make(&process, issue()).await.unwrap();
+        }
+        assert_eq!(IN_A_FILE.make(&process, issue()).await, Err(status));
+        let id = process.step(issue()).await.unwrap();
+        assert_eq!(IN_A_FILE.make(&process, revoke(&id)).await, Ok(None));
+    }
+    let suspend = AccountChange::Suspend(Default::default());
+    assert_eq!(IN_A_FILE.make(&process, suspend).await, Err(403));
+    process.suspend().await;
+    assert_eq!(IN_A_FILE.make(&process, issue()).await, Err(403));
+}
+
+#[tokio::test]
+async fn tenant_displaces_only_its_own_entries_and_its_revocations_outlive_them() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 1).await.unwrap();
+    process.set(series(100), None).await;
+    process.set(series(200), None).await;
+    let mut backup = None;
+    for hour in 2..62 {
+        process.limits_at(hour);
+        let id = IN_A_FILE.make(&process, issue()).await.unwrap().unwrap();
+        if backup.is_none() {
+            backup = Some(process.export().await);
+        }
+        IN_A_FILE.make(&process, revoke(&id)).await.unwrap();
+    }
+    let history = process.history().await;
+    let changes = history.iter().filter(|entry| !entry.changes.is_empty());
+    assert_eq!(Vec::from_iter(changes.map(|entry| entry.version)), [2, 1]);
+    assert_eq!(history.len(), 102);
+    assert!(!process.import(&backup.unwrap()).await);
+    assert!(
+        process
+            .api
+            .account(&acme())
+            .await
+            .unwrap()
+            .tokens
+            .is_empty()
+    );
+    process.roll_back(None).await.unwrap();
+    assert_eq!(process.limits_at(62).0, 100);
+}
