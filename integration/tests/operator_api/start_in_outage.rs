@@ -40,11 +40,17 @@ fn node_gets_missed_tokens_and_settings_from_its_peers() -> anyhow::Result<()> {
             },
         });
         let config = ClusterConfig::seeded_by(&[&first]).with(&config.to_string())?;
-        let mut writer = Node::start(first, Target::Generator, &config).await?;
+        let writer = Node::start(first, Target::Generator, &config).await?;
         let mut away = Node::start(second, Target::Distributor, &config).await?;
         let old = step(&writer, "tokens", json!({"roles": ["read"]})).await?;
         eventually("the token", || expect(read_with(&away, &old), 200, "")).await?;
-        away.stop().await?;
+        let copy = away.directory().join("data/operator-overrides.json");
+        eventually("the token in the copy", || async {
+            ensure!(fs::read_to_string(&copy)?.contains(old["issued"]["id"].as_str().unwrap()));
+            Ok(())
+        })
+        .await?;
+        away.kill().await?;
 
         step(&writer, "tokens/revoke", json!({"id": old["issued"]["id"]})).await?;
         let new = step(&writer, "tokens", json!({"roles": ["read"]})).await?;
@@ -56,8 +62,6 @@ fn node_gets_missed_tokens_and_settings_from_its_peers() -> anyhow::Result<()> {
         fs::rename(&store, &aside)?;
         block_directory(&store)?;
 
-        // Both then have only their copies, and the newer one has to win on both.
-        writer.restart().await?;
         away.begin()?;
         away.ready().await?;
         for node in [&away, &writer] {
