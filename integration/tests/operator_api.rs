@@ -18,7 +18,10 @@ mod backup;
 mod cluster;
 mod people;
 mod rollouts;
+mod self_service;
+mod start_in_outage;
 mod store_faults;
+mod token_expiry;
 mod usage;
 
 const OVERRIDES: &str = "/api/v1/tenants/acme/overrides";

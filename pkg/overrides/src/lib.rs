@@ -47,7 +47,7 @@ mod write_locks;
 
 pub use accounts::applied_accounts::Accounts;
 pub use accounts::{AccountChange, StoredToken};
-pub use attribution::Attribution;
+pub use attribution::{Attribution, TenantRights};
 pub use config::{OVERRIDES_DIR, OverridesConfig};
 pub use current_overrides::Overrides;
 pub use dependencies::StoredLayersDependencies;
@@ -70,6 +70,7 @@ pub use snapshot::explanation::ExplainedSetting;
 pub use snapshot::setting_warnings::SettingWarning;
 pub use store_identity::StoreIdentity;
 pub use stored_layers::StoredLayers;
+pub use stored_layers::peer_copies::{CopyCursor, CopyPages};
 // Rustdoc 1.95 panics if it inlines `TenantConfig::series_settings`.
 #[doc(no_inline)]
 pub use tenant_config::{
@@ -82,6 +83,6 @@ pub use tenant_config::{
     VirtualNodes,
 };
 pub use tombstones::{Tombstone, TombstoneStore, Tombstones};
-pub use usage_store::{Month, UsageStore};
+pub use usage_store::{Month, UsageSources, UsageStore};
 pub use user_configurable::{Change, Changed, StoredOverrides, UserOverrides};
 pub use user_document::{ChangedSetting, UserDocument};
