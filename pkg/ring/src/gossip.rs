@@ -201,6 +201,7 @@ impl Gossip {
             nodes.extend(advertised.map(|state| (id, state)));
         }
         detector.update(heartbeats, now);
+        gate.forget(&forgotten);
         let mut peers = self.shared.peers.lock();
         gate.update(&others, detector, peers.is_in_probation(), now);
         peers.is_held_back = gate.is_closed();

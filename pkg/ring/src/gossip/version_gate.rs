@@ -91,6 +91,14 @@ impl VersionGate {
         !self.old_nodes.is_empty()
     }
 
+    /// Stops waiting for the nodes that an operator has declared dead. `forgotten` has their last incarnation by id.
+    pub(super) fn forget(&mut self, forgotten: &BTreeMap<String, u64>) {
+        self.awaited.retain(|id| {
+            let until = forgotten.get(&*id.node);
+            until.is_none_or(|until| id.incarnation > *until)
+        });
+    }
+
     /// Closes the gate while old nodes outnumber those that have passed theirs. So two new nodes that have met
     /// each other first withdraw from an old cluster, and a stray old node does not prevent restarts in a new one.
     /// After the probation, the gate stays open.
@@ -143,6 +151,13 @@ impl VersionGate {
             } else {
                 tracing::error!(nodes, "ignoring nodes of 0.1.0; stop or upgrade them");
             }
+        }
+        let was_last = old_nodes.is_empty() && self.hears_old_nodes();
+        if was_last && self.is_closed() && !self.awaited.is_empty() {
+            tracing::warn!(
+                nodes = Vec::from_iter(self.awaited.iter().map(|id| &*id.node)).join(", "),
+                "waiting for nodes of 0.1.0 that are silent; if they have stopped, restart this node"
+            );
         }
         self.old_nodes = old_nodes;
     }
@@ -240,6 +255,27 @@ mod tests {
                 detector.update(others.iter().map(|(it, _)| (it.clone(), beat(it))), now);
                 gate.update(&others, &detector, true, now);
                 assert!(second >= 100 || gate.is_closed(), "{name}: {second}");
+            }
+            assert_eq!(gate.position, want, "{name}");
+        }
+    }
+
+    #[test]
+    fn forgetting_a_crashed_old_node_opens_the_gate() {
+        for (name, until, last_beat, want) in [
+            ("crashed", 2, 5, Open),
+            ("an earlier run was forgotten", 1, 5, Closed),
+            ("still alive", 2, 99, Closed),
+        ] {
+            let mut detector = FailureDetector::new(Duration::from_secs(2));
+            let (mut gate, start) = (VersionGate::default(), Instant::now());
+            for second in 0..20 {
+                let now = start + Duration::from_secs(second);
+                detector.update([(id(1), second), (id(2), second.min(last_beat))], now);
+                if second >= 15 {
+                    gate.forget(&[("node-2".to_owned(), until)].into());
+                }
+                gate.update(&[(id(1), Neutral), (id(2), Old)], &detector, true, now);
             }
             assert_eq!(gate.position, want, "{name}");
         }
