@@ -128,6 +128,8 @@ async fn tenant_manages_only_tokens_within_its_own_rights() -> anyhow::Result<()
     .await?;
     let tokens = &listed["tokens"];
     assert_eq!(tokens[2]["expires_at"], tokens[0]["expires_at"]);
+    let issuer = format!("acme/{}", own["id"].as_str().unwrap());
+    assert_eq!(tokens[2]["issued_by"], issuer);
 
     let reader = "step=issue&read=on";
     for (request, status, part) in [
@@ -185,6 +187,14 @@ async fn tenant_manages_only_tokens_within_its_own_rights() -> anyhow::Result<()
         expect(request, status, part).await?;
     }
     assert_eq!(history(&spanmill.api(HISTORY)).await?.len(), 6);
+    text_of(send(reader).bearer_auth(OPERATORS)).await?;
+    let page = text_of(
+        client()
+            .get(spanmill.api("/own-tokens"))
+            .bearer_auth("acme"),
+    )
+    .await?;
+    assert!(page.contains(" by <") && !page.contains("canary"), "{page}");
     operate(&spanmill, "suspend", json!({})).await?;
     expect(in_session(reader), 403, "suspended").await?;
     assert!(!spanmill.stop().await?.contains(secret));

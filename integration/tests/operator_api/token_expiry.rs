@@ -107,6 +107,8 @@ async fn expiry_shows_to_clients_customers_and_operators() -> anyhow::Result<()>
     let sign_in = client().post(spanmill.api("/login"));
     expect(sign_in.body(format!("token={old}")), 401, "has expired").await?;
 
+    let refusals = r#"refusals_total{reason="unknown_credential"}"#;
+    expect(get(&spanmill.api("/metrics"), OPERATORS), 200, refusals).await?;
     let status = json_of(get(&spanmill.api(STATUS), &reader)).await?;
     assert_eq!(status["rejected_requests"][0]["requests"], 6, "{status}");
     let kinds = status["attention"].as_array().unwrap().iter();

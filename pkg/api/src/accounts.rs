@@ -128,6 +128,8 @@ pub struct TokenSummary {
     pub expires_at: Option<String>,
     /// The time of the last request with it, even a rejected one; null if none is known. It can be ten minutes behind.
     pub last_used_at: Option<String>,
+    /// The tenant's own credential that issued it; null if an operator did.
+    pub issued_by: Option<String>,
 }
 
 /// A token with its secret.

@@ -37,7 +37,9 @@ impl RequestOrigin {
     pub(crate) fn rights(&self) -> TenantRights {
         let id = self.access.as_deref().and_then(Permissions::token_id);
         let end_ms = self.access.as_deref().and_then(Permissions::expires_ms);
+        let own = self.access.as_deref().filter(|it| !it.is_staff());
         TenantRights {
+            name: own.map(|it| it.name().to_owned()),
             token_id: id.map(str::to_owned),
             roles: TokenRole::ALL
                 .into_iter()

@@ -56,6 +56,12 @@ pub struct StoredToken {
     lifetime_ms: Option<i64>,
     /// The end of its validity, in milliseconds since the Unix epoch.
     pub expires_ms: Option<i64>,
+    /// The tenant's credential that issued it; `None` for an operator. The history can have dropped that entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) issued_by: Option<String>,
+    /// Whether it ends with a long-lived credential that issued it, so that nobody has chosen its lifetime.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) inherits_warning: bool,
 }
 
 /// The state and the tokens of a tenant.
@@ -99,9 +105,9 @@ impl StoredToken {
     /// The time from the first warning to the expiry, in milliseconds.
     pub const WARNING_MS: i64 = 14 * 86_400_000;
 
-    /// Returns whether a warning about its expiry would last all its life.
+    /// Returns whether it was meant to be so brief that a warning about its expiry would last all its life.
     pub fn is_short_lived(&self) -> bool {
-        self.lifetime_ms.is_some_and(|ms| ms <= Self::WARNING_MS)
+        !self.inherits_warning && self.lifetime_ms.is_some_and(|ms| ms <= Self::WARNING_MS)
     }
 
     /// Returns whether a rotation has set its end.
@@ -137,6 +143,8 @@ impl Account {
             created_ms: now_ms,
             lifetime_ms,
             expires_ms: lifetime_ms.map(|ms| now_ms.saturating_add(ms)),
+            issued_by: None,
+            inherits_warning: false,
         };
         match change {
             AccountChange::Create(_) => {}
@@ -150,7 +158,10 @@ impl Account {
             AccountChange::Rotate(request) => {
                 let overlap_ms = millis("overlap", request.overlap.as_deref())?.unwrap_or(0);
                 let old = self.end_token(&request.id, now_ms, overlap_ms)?;
-                let new = new_token(&old.name, &old.roles, old.lifetime_ms);
+                let new = StoredToken {
+                    inherits_warning: old.inherits_warning,
+                    ..new_token(&old.name, &old.roles, old.lifetime_ms)
+                };
                 if overlap_ms == 0 {
                     self.revoke(&request.id)?;
                 }

@@ -28,6 +28,8 @@ pub struct Attribution {
 /// The rights of the credential with which a tenant changes its tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TenantRights {
+    /// Its name for the tenant's list of tokens; `None` for an operator, whose name a tenant must not see.
+    pub name: Option<String>,
     /// Its id, if it is a token of the account.
     pub token_id: Option<String>,
     /// Its roles.

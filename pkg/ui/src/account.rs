@@ -109,7 +109,10 @@ fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Marku
                 th scope="row" { code { (token.id) } }
                 td data-head="Name" { (name(&token.name)) }
                 td data-head="Roles" { (token.role_names()) }
-                td data-head="Issued" { (date(&token.created_at)) }
+                td data-head="Issued" { span {
+                    (date(&token.created_at))
+                    @if let Some(issuer) = &token.issued_by { " by " (name(issuer)) }
+                } }
                 td data-head="Expires" { span {
                     @if let Some(time) = &token.expires_at { (date(time)) } @else { "never" }
                     @if account.expired_tokens.contains(token) { " " span.tag.bad { "expired" } }

@@ -138,6 +138,7 @@ fn text(account: &AccountResponse) -> String {
             .left("ISSUED", |it| &it.created_at)
             .left(end, |it| it.expires_at.as_deref().unwrap_or("never"))
             .left("LAST USED", |it| it.last_used_at.as_deref().unwrap_or("-"))
+            .left("ISSUED BY", |it| it.issued_by.as_deref().unwrap_or("-"))
             .text();
     }
     // Writing to a string does not fail.

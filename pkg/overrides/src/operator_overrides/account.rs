@@ -83,8 +83,9 @@ impl OperatorOverrides {
             if loaded.record.entry(&id).is_none()
                 && before.tokens.iter().all(|token| token.id != id)
             {
-                let change = &own_tokens::permitted(change, &author, &loaded.record, now_ms)?;
-                account.change(change, &id, hash, now_ms)?;
+                let permitted = own_tokens::permitted(change, &author, &loaded.record, now_ms)?;
+                account.change(&permitted, &id, hash, now_ms)?;
+                own_tokens::note_issuer(&mut account, change, &author);
                 if account != before || matches!(change, AccountChange::Create(_)) {
                     let entry = Entry {
                         id: id.clone(),
@@ -154,6 +155,7 @@ impl OperatorOverrides {
             created_at: rfc3339(token.created_ms),
             expires_at: token.expires_ms.map(rfc3339),
             last_used_at: None,
+            issued_by: token.issued_by,
         };
         let now_ms = self.records.now_ms();
         let (valid, expired): (Vec<_>, Vec<_>) = account

@@ -68,6 +68,22 @@ pub(super) fn permitted(
     }
 }
 
+/// Notes the issuer in the token that a tenant's change has just added.
+pub(super) fn note_issuer(account: &mut Account, change: &AccountChange, author: &Attribution) {
+    if let (AccountChange::Issue(request), Some(rights)) = (change, &author.rights)
+        && let Some((new, others)) = account.tokens.split_last_mut()
+    {
+        new.issued_by.clone_from(&rights.name);
+        let issuer = others
+            .iter()
+            .find(|it| rights.token_id.as_ref() == Some(&it.id));
+        // Otherwise replacing a token that expires soon would end the warning, but not prevent the outage.
+        new.inherits_warning = request.expires_in.is_none()
+            && new.expires_ms.is_some()
+            && issuer.is_none_or(|it| !it.is_short_lived());
+    }
+}
+
 impl TenantRights {
     /// Returns what an account leaves of the rights.
     fn in_force(&self, account: &Account, now_ms: i64) -> Result<Self, UserOverridesError> {

@@ -77,7 +77,7 @@ impl AccessError {
         }
     }
 
-    /// Returns the label `reason` for metrics.
+    /// Returns the `reason` for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::NoCredential => "no_credential",

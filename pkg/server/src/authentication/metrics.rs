@@ -74,7 +74,11 @@ impl AuthenticationMetrics {
 
     /// Counts a rejected request.
     pub fn rejected(&self, error: &AccessError) {
-        let reason = error.reason();
+        let reason = match error {
+            // Alerts select this label for all tokens that are not valid.
+            AccessError::ExpiredToken => AccessError::UnknownCredential.reason(),
+            _ => error.reason(),
+        };
         self.rejections.get_or_create(&ByReason { reason }).inc();
     }
 }

@@ -30,6 +30,7 @@ impl Credential {
         let roles = TokenRole::ALL.into_iter().enumerate();
         let roles = roles.filter(|(bit, _)| (self.roles >> bit) & 1 == 1);
         TenantRights {
+            name: self.id.clone(),
             token_id: self.id.clone(),
             roles: roles.map(|(_, role)| role).collect(),
             expires_ms: i64::try_from(self.end).ok().map(|hour| hour * 3_600_000),
@@ -101,6 +102,7 @@ async fn forall_credentials_only_tokens_that_are_no_stronger_are_issued_and_revo
             let stored = record.account.unwrap_or_default().tokens.into_iter();
             let stored = stored.filter(|it| it.expires_ms.is_none_or(|ms| ms > now_ms));
             let stored = stored.map(|it| TenantRights {
+                name: Some(it.id.clone()),
                 token_id: Some(it.id),
                 roles: it.roles,
                 expires_ms: it.expires_ms,
@@ -108,6 +110,47 @@ async fn forall_credentials_only_tokens_that_are_no_stronger_are_issued_and_revo
             let want = Vec::from_iter(valid.iter().map(Credential::rights));
             assert_eq!(Vec::from_iter(stored), want, "seed {seed}, hour {hour}");
         }
+    }
+}
+
+#[tokio::test]
+async fn replacement_names_its_issuer_and_keeps_its_warning() {
+    let lasting = |lifetime: Option<&str>| {
+        AccountChange::Issue(
+            from_value(json!({"roles": ["write"], "expires_in": lifetime})).unwrap(),
+        )
+    };
+    for (days, chosen, is_short_lived) in
+        [(90, None, false), (90, Some("1h"), true), (7, None, true)]
+    {
+        let storage = tempfile::tempdir().unwrap();
+        let process = Process::start(storage.path(), 0).await.unwrap();
+        let id = process.step(lasting(Some(&format!("{days}d")))).await;
+        let old = Credential {
+            id,
+            roles: 15,
+            end: days * 24,
+        };
+        process.limits_at(old.end - 48);
+        old.make(&process, lasting(chosen)).await.unwrap();
+        old.make(&process, revoke(old.id.as_ref().unwrap()))
+            .await
+            .unwrap();
+        let listed = process.api.account(&acme()).await.unwrap().tokens;
+        assert_eq!(listed[0].issued_by, old.id);
+        let record = process.api.records.load(&acme()).await.unwrap().record;
+        let got = record.account.unwrap().tokens[0].is_short_lived();
+        assert_eq!(got, is_short_lived, "{days} days, {chosen:?}");
+    }
+}
+
+#[test]
+fn write_keeps_the_marks_of_a_tenants_token() {
+    let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "own-token-record");
+    for (_, kept) in format.kept().unwrap() {
+        let record = record::parse::<Record>(&kept).unwrap();
+        assert_eq!(record.issued_by_tenant_after(0), 1);
+        assert_eq!(record.into_bytes(7), kept);
     }
 }
 
