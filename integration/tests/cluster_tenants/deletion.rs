@@ -182,7 +182,7 @@ fn distributor_completes_a_missed_deletion_in_its_own_store() -> anyhow::Result<
         let mut d1 = Node::start(d1, Target::Distributor, &config).await?;
         d1.wait_for_generators(1).await?;
         set_canary(&d1).await?;
-        ensure!(canaries_of(&d1).len() == 1, "{:?}", canaries_of(&d1));
+        has_stored_canary(&d1)?;
         d1.stop().await?;
         let response = delete(&g1, "acme").await?;
         ensure!(response["nodes"] == json!(["g1"]), "{response}");
@@ -219,7 +219,7 @@ fn distributor_completes_a_missed_deletion_in_its_own_store() -> anyhow::Result<
         d1.begin()?;
         d1.ready().await?;
         noted(2).await?;
-        ensure!(canaries_of(&d1).len() == 1, "{:?}", canaries_of(&d1));
+        has_stored_canary(&d1)?;
         d1.stop().await?;
         g1.stop().await.map(drop)
     })
@@ -245,7 +245,7 @@ fn without_node_authentication_a_deletion_affects_one_node_only() -> anyhow::Res
         );
         let why = left[0]["why"].as_str().unwrap();
         ensure!(why.ends_with("delete the tenant on that node too"), "{why}");
-        ensure!(canaries_of(&g2).len() == 1, "{:?}", canaries_of(&g2));
+        has_stored_canary(&g2)?;
         ensure!(set_canary(&g1).await.is_err(), "g1 does not reject it");
         set_canary(&g2).await?;
         g2.restart().await?;
@@ -284,4 +284,11 @@ async fn ended_but_again(sink: &RemoteWriteSink) -> anyhow::Result<()> {
         Ok(())
     })
     .await
+}
+
+/// Checks the node's own store. The copy of it beside the store is written a moment later.
+fn has_stored_canary(node: &Node) -> anyhow::Result<()> {
+    let found = canaries(&node.directory().join("data/overrides"));
+    ensure!(found.len() == 1, "{found:?}");
+    Ok(())
 }

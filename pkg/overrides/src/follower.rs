@@ -68,6 +68,11 @@ pub(crate) trait StoredLayer: Send + Sync + 'static {
         String::from_utf8_lossy(bytes).into_owned()
     }
 
+    /// Orders two abridged documents of a tenant, older first. They are equal if their content does not tell.
+    fn compare(_left: &str, _right: &str) -> std::cmp::Ordering {
+        std::cmp::Ordering::Equal
+    }
+
     /// Returns the documents in a local copy of format 1.
     fn split_first_format(_bytes: &[u8]) -> Result<Vec<(TenantId, String)>, Problems> {
         Ok(Vec::new())
@@ -547,6 +552,11 @@ impl<L: StoredLayer> Follower<L> {
             match update.content {
                 Ok(content) => {
                     let (document, version) = content.unzip();
+                    // A version is later than the one that it replaces, even if the clock went back.
+                    let replaced = known.feed.get(&update.tenant);
+                    let seen_ms = update
+                        .seen_ms
+                        .max(replaced.map_or(0, |it| it.seen_ms.saturating_add(1)));
                     if update.text.is_none() || (seen.version.is_some() && version.is_none()) {
                         known.feed.erase(&update.tenant);
                     }
@@ -554,7 +564,7 @@ impl<L: StoredLayer> Follower<L> {
                     if let Some(text) = update.text {
                         known
                             .feed
-                            .set(&update.tenant, text, seen.tag.clone(), update.seen_ms);
+                            .set(&update.tenant, text, seen.tag.clone(), seen_ms);
                     }
                     seen.version = version;
                     documents.push((update.tenant, document));

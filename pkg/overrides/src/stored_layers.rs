@@ -4,7 +4,7 @@ pub(crate) mod peer_copies;
 
 use std::sync::Arc;
 
-use document_store::{IfMatch, Store, StoreError};
+use document_store::{IfMatch, Store, StoreError, blocking};
 use model::TenantId;
 use serde::{Deserialize, Serialize};
 
@@ -80,7 +80,7 @@ impl StoredLayers {
         if config.operator_api.enabled {
             let (started, tombstones) = tokio::join!(
                 Box::pin(RecordStore::start(shared, &store, dependencies)),
-                TombstoneStore::open(&store)
+                TombstoneStore::open(&store, dependencies.storage)
             );
             (records, layers.tombstones) = (Some(started?), Some(tombstones));
             let failures = &dependencies.metrics.user_configurable.store_failing;
@@ -120,7 +120,7 @@ impl StoredLayers {
         self.own.is_some() || self.operator.is_some()
     }
 
-    /// Deletes a tenant's settings in both layers, and its history. Cancel-safe.
+    /// Deletes a tenant's settings in both layers, and its history, also in this node's copies. Cancel-safe.
     ///
     /// # Errors
     ///
@@ -145,10 +145,17 @@ impl StoredLayers {
             }
         }
         // The history goes last. While the tenant's own settings exist, a reader of the record would add them again.
-        match &self.operator {
-            Some(operator) => operator.delete_tenant(tenant).await,
-            None => Ok(()),
+        if let Some(operator) = &self.operator {
+            operator.delete_tenant(tenant).await?;
         }
+        // The response says that the data is gone, so this cannot wait for the next periodic write.
+        let (own, operator) = (self.own.clone(), self.operator.clone());
+        let save = move || {
+            own.inspect(|it| it.follower().save_unless_empty());
+            operator.inspect(|it| it.follower().save());
+            Ok(())
+        };
+        Ok(blocking(save).await?)
     }
 
     /// Returns the text that tells other nodes about the latest changes by this process.

@@ -4,15 +4,22 @@
 //! tenants, because version 0.2.0 would drop them there.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use document_store::{PATCH_ATTEMPTS, PutError, Store, StoreError, back_off};
+use document_store::{PATCH_ATTEMPTS, PutError, Store, StoreError, back_off, blocking};
+use lifecycle::durable_files;
 use model::TenantId;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 const FORMAT: u64 = 1;
+
+/// The name of the object's copy in the data directory.
+const COPY_FILE: &str = "stored-deletions.json";
 
 /// Timeout for a merge with all its attempts.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -33,8 +40,16 @@ pub type Tombstones = BTreeMap<String, Tombstone>;
 #[derive(Clone, Debug)]
 pub struct TombstoneStore {
     store: Arc<Store>,
-    /// The tombstones at the start of the process; empty if the store did not respond.
+    copy: Arc<Mutex<LocalCopy>>,
+    /// The tombstones at the start of the process; those of the local copy if the store did not respond.
     pub at_start: Arc<Tombstones>,
+}
+
+/// The tombstones of the last read, for a start while the store is down.
+#[derive(Debug)]
+struct LocalCopy {
+    storage: Box<Path>,
+    saved: Tombstones,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -56,13 +71,20 @@ impl Tombstone {
 }
 
 impl TombstoneStore {
-    pub(crate) async fn open(store: &Store) -> Self {
+    pub(crate) async fn open(store: &Store, storage: &Path) -> Self {
+        let path = storage.join(COPY_FILE);
+        let saved = blocking(move || decode(&fs::read(path).unwrap_or_default())).await;
+        let saved = saved.unwrap_or_default();
         let mut opened = Self {
             store: Arc::new(store.clone().of_tombstones()),
+            copy: Arc::new(Mutex::new(LocalCopy {
+                storage: storage.into(),
+                saved: saved.clone(),
+            })),
             at_start: Arc::default(),
         };
         // The periodic merge reports a failure.
-        opened.at_start = Arc::new(opened.merge(&Tombstones::new()).await.unwrap_or_default());
+        opened.at_start = Arc::new(opened.merge(&Tombstones::new()).await.unwrap_or(saved));
         opened
     }
 
@@ -72,9 +94,15 @@ impl TombstoneStore {
     ///
     /// If the store fails, or the object is invalid.
     pub async fn merge(&self, known: &Tombstones) -> Result<Tombstones, StoreError> {
-        timeout(TIMEOUT, Box::pin(self.write(known)))
+        let tenants = timeout(TIMEOUT, Box::pin(self.write(known)))
             .await
-            .unwrap_or(Err(StoreError::TimedOut))
+            .unwrap_or(Err(StoreError::TimedOut))?;
+        let copy = Arc::clone(&self.copy);
+        blocking(move || {
+            copy.lock().save(&tenants);
+            Ok(tenants)
+        })
+        .await
     }
 
     async fn write(&self, known: &Tombstones) -> Result<Tombstones, StoreError> {
@@ -110,6 +138,24 @@ impl TombstoneStore {
             }
         }
         Err(StoreError::Contended)
+    }
+}
+
+impl LocalCopy {
+    /// Replaces the file if it differs. The next merge repeats a write that fails. Blocks.
+    fn save(&mut self, tenants: &Tombstones) {
+        if self.saved == *tenants {
+            return;
+        }
+        let object = Versioned {
+            format: FORMAT,
+            tenants: tenants.clone(),
+        };
+        if let Ok(bytes) = serde_json::to_vec(&object)
+            && durable_files::replace(&self.storage, COPY_FILE, &bytes).is_ok()
+        {
+            self.saved = object.tenants;
+        }
     }
 }
 

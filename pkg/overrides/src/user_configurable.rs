@@ -155,8 +155,7 @@ impl UserOverrides {
                     is_running = timeout(SAVE_INTERVAL, shutdown.requested()).await.is_err();
                     let saving = Arc::clone(&polling);
                     // No start depends on this copy, so an empty one needs no file.
-                    let _ =
-                        spawn_blocking(move || saving.has_changes().then(|| saving.save())).await;
+                    let _ = spawn_blocking(move || saving.save_unless_empty()).await;
                 }
             };
             tokio::select! {

@@ -129,9 +129,13 @@ impl<L: StoredLayer> Follower<L> {
         Ok(())
     }
 
-    /// Returns whether this process has ever had a document.
-    pub(crate) fn has_changes(&self) -> bool {
-        self.known.lock().feed.revision > 0
+    /// As [`Self::save`], but creates no file for a layer that has never had a document. Blocks.
+    pub(crate) fn save_unless_empty(&self) {
+        let has_changes = self.known.lock().feed.revision > 0;
+        // A damaged file can have settings of tenants that were deleted since.
+        if has_changes || self.copy.path.exists() {
+            self.save();
+        }
     }
 
     /// Returns the first documents that have changed after a revision. Blocks.
@@ -148,7 +152,7 @@ impl<L: StoredLayer> Follower<L> {
         let newer = documents.into_iter().filter_map(|other| {
             let tenant = TenantId::from_directory(&other.tenant)?;
             let own = known.feed.get(&tenant);
-            if own.is_some_and(|own| own.seen_ms >= other.seen_ms || own.text == other.text) {
+            if own.is_some_and(|own| !Self::is_newer(&other, own)) {
                 return None;
             }
             // Without a tag and a new number, the store has the last word.
@@ -161,6 +165,14 @@ impl<L: StoredLayer> Follower<L> {
         });
         let newer = newer.collect();
         self.apply_locked(&mut known, newer);
+    }
+
+    /// Times decide only if the histories do not: clocks differ, and a slow response makes an old version look new.
+    fn is_newer(other: &CopiedDocument, own: &CopiedDocument) -> bool {
+        own.text != other.text
+            && L::compare(&other.text, &own.text)
+                .then(other.seen_ms.cmp(&own.seen_ms))
+                .is_gt()
     }
 
     fn update_from(document: CopiedDocument) -> Option<Update<L::Document>> {

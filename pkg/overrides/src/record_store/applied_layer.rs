@@ -1,5 +1,6 @@
 //! The operator's settings in force on this node: applies records, and ends temporary changes.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,6 +26,9 @@ const LOG_TARGET: &str = "spanmill_overrides::operator_overrides::applied_layer"
 
 /// The name of the local copy in the data directory.
 pub(crate) const COPY_FILE: &str = "operator-overrides.json";
+
+/// Number of the operator's last changes that a copy names, so that nodes can order their copies without clocks.
+const COPIED_CHANGES: usize = 8;
 
 /// The operator's settings of all tenants.
 #[derive(Debug)]
@@ -58,7 +62,7 @@ struct AbridgedRecord {
     history: Vec<EntryTime>,
 }
 
-#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct EntryTime {
     id: String,
@@ -123,11 +127,28 @@ impl StoredLayer for AppliedLayer {
 
     fn abridge(bytes: &[u8]) -> String {
         let abridged = serde_json::from_slice(bytes).and_then(|mut record: AbridgedRecord| {
-            let last = record.history.drain(..).max_by_key(EntryTime::changed_ms);
-            record.history.extend(last);
+            let history = &mut record.history;
+            let watermark = history.iter().max_by_key(|it| it.changed_ms()).cloned();
+            history.retain(|it| it.changed_ms().is_some());
+            history.drain(..history.len().saturating_sub(COPIED_CHANGES));
+            if let Some(watermark) = watermark.filter(|it| !history.contains(it)) {
+                history.insert(0, watermark);
+            }
             serde_json::to_string(&record)
         });
         abridged.unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned())
+    }
+
+    // Version numbers would not do, because they start again after a deletion.
+    fn compare(left: &str, right: &str) -> Ordering {
+        let [left, right] = [left, right].map(|text| {
+            let record = serde_json::from_str::<AbridgedRecord>(text);
+            record.map(|it| it.history).unwrap_or_default()
+        });
+        let covers = |one: &[EntryTime], other: &[EntryTime]| {
+            other.last().is_some_and(|it| one.contains(it))
+        };
+        covers(&left, &right).cmp(&covers(&right, &left))
     }
 
     fn split_first_format(bytes: &[u8]) -> Result<Vec<(TenantId, String)>, Problems> {

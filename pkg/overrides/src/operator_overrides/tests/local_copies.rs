@@ -154,8 +154,57 @@ async fn own_settings_outlast_a_missing_mount_and_a_crash_but_no_deletion() {
     Box::pin(process.layers.delete_tenant(&acme()))
         .await
         .unwrap();
-    poll_and_save(&process).await;
-    assert!(!fs::read_to_string(copy).unwrap().contains("interval"));
+    assert!(!fs::read_to_string(&copy).unwrap().contains("interval"));
+    let records = fs::read_to_string(copy.with_file_name(applied_layer::COPY_FILE));
+    assert!(!records.unwrap().contains("is_suspended"));
+}
+
+#[tokio::test]
+async fn damaged_copy_of_own_settings_leaves_the_disk() {
+    let storage = tempfile::tempdir().unwrap();
+    let copy = storage.path().join(user_configurable::COPY_FILE);
+    fs::write(&copy, "canary").unwrap();
+    Process::start(storage.path(), 0).await.unwrap();
+    assert!(!fs::read_to_string(copy).unwrap().contains("canary"));
+}
+
+fn break_store(root: &Path) {
+    fs::remove_dir_all(root.join("overrides")).unwrap();
+    fs::write(root.join("overrides"), "not a directory").unwrap();
+}
+
+#[tokio::test]
+async fn clock_that_is_ahead_does_not_undo_a_suspension() {
+    let root = tempfile::tempdir().unwrap();
+    let (root, writer) = (root.path(), node(root.path(), 0, 0).await);
+    for limit in 100..112 {
+        writer.set(series(limit), None).await;
+    }
+    node(root, 1, 1).await;
+    writer.suspend().await;
+    poll_and_save(&writer).await;
+    break_store(root);
+    let (current, ahead) = (node(root, 0, 0).await, node(root, 1, 1).await);
+    catch_up(&current, &ahead).await;
+    catch_up(&ahead, &current).await;
+    assert_eq!([rules(&current).2, rules(&ahead).2], [true; 2]);
+}
+
+#[tokio::test]
+async fn start_in_an_outage_knows_the_deletions_of_the_store() {
+    let root = tempfile::tempdir().unwrap();
+    let open = async |number| {
+        node(root.path(), number, 0)
+            .await
+            .layers
+            .tombstones
+            .unwrap()
+    };
+    let deleted = from_value(json!({"acme": {"deleted_ms": 7, "allowed_ms": 0}})).unwrap();
+    open(0).await.merge(&deleted).await.unwrap();
+    open(1).await;
+    break_store(root.path());
+    assert_eq!(*open(1).await.at_start, deleted);
 }
 
 #[tokio::test]
