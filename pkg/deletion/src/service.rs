@@ -207,6 +207,11 @@ impl TenantDeletionService {
         command: DeletionCommand,
         missed_ms: Option<u64>,
     ) -> Result<DeletionResponse, DeletionError> {
+        if command.is_first
+            && let Some(usage) = &self.0.dependencies.stored_layers.usage
+        {
+            usage.note_last_plan(tenant);
+        }
         let generator_deletion = self
             .0
             .guard
@@ -278,6 +283,9 @@ impl TenantDeletionService {
         if self.0.dependencies.stored_layers.is_enabled() {
             let own = self.remove_overrides(tenant, command).await;
             record_result(&mut response, OWN_SETTINGS, own);
+        }
+        if let Some(usage) = &self.0.dependencies.stored_layers.usage {
+            Box::pin(usage.write_last_plans()).await;
         }
         self.remove_blocks(tenant, command, &mut response).await;
         let is_all = response.left.is_empty();

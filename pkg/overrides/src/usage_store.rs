@@ -240,7 +240,7 @@ impl UsageStore {
 
     /// Adds the value of a tally to the next batch, and appends it to the journal. Tallies with different ids add up.
     pub fn offer(&self, tenant: &TenantId, day: u32, id: u64, usage: Usage) {
-        self.observe_plan(tenant, day, false);
+        self.observe_plan(tenant, day);
         let row = [id, usage.spans, usage.bytes, usage.max_series];
         let days = Days::from([(day, Table::from([(tenant.to_string(), vec![row])]))]);
         // The batch comes first, because saving it removes the lines that were appended before.
@@ -375,7 +375,7 @@ impl UsageStore {
     ///
     /// If the store still lacks usage of this tenant, after at most ten seconds.
     pub async fn write_for(&self, tenant: &TenantId) -> Result<(), StoreError> {
-        self.observe_plan(tenant, self.today(), true);
+        self.observe_deletion(tenant);
         let has_plan =
             (self.0.plans.lock().unwritten.values()).any(|it| it.0.contains_key(tenant.as_str()));
         let limit = match self.unwritten_days(tenant).is_empty() {

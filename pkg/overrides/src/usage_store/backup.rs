@@ -14,7 +14,6 @@ impl UsageStore {
     ///
     /// If the store fails.
     pub async fn stored_dates(&self) -> Result<Vec<String>, StoreError> {
-        self.observe_customers();
         self.write().await?;
         let keys = self
             .0

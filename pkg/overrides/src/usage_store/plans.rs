@@ -1,16 +1,22 @@
 //! The plan of each tenant on each day, as last-writer-wins registers. They have an object of their own for each
 //! month, because version 0.2.0 would drop them when it rewrites the usage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use document_store::StoreError;
 use model::TenantId;
 use serde::{Deserialize, Serialize};
+use telemetry::error_chain;
+use tokio::time::timeout;
 
-use super::{Month, UsageStore};
+use super::{BRIEF_TIMEOUT, Month, UsageStore};
 
 /// The end of the name of a month's object. With the month in front, all versions remove it together with the usage.
 pub(super) const SUFFIX: &str = "-plans";
+
+/// The time for which the plan before a deletion outranks later ones, in milliseconds. A generator can see that the
+/// stored settings are gone before it knows of the deletion, and then notes the plan of the runtime file.
+const DELETION_LEAD_MS: u64 = 300_000;
 
 /// A plan that a generator has seen. Of those of one day, the greatest counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,6 +40,20 @@ pub(super) struct Observed {
     last: BTreeMap<TenantId, (Observation, u32)>,
     /// Those that the store has not confirmed, by the name of their object.
     pub(super) unwritten: BTreeMap<String, Plans>,
+}
+
+impl Observed {
+    fn was_customer(&self, tenant: &TenantId, day: u32) -> bool {
+        let last = self.last.get(tenant);
+        last.is_some_and(|(it, last_day)| it.is_customer && *last_day == day)
+    }
+
+    fn add(&mut self, tenant: &TenantId, observation: Observation, day: u32) {
+        let month = Month::of_day(day);
+        let days = bit(day.saturating_sub(month.days().start));
+        let plans = self.unwritten.entry(format!("{month}{SUFFIX}"));
+        plans.or_default().add(tenant.as_str(), observation, days);
+    }
 }
 
 impl Plans {
@@ -75,8 +95,14 @@ impl UsageStore {
     /// Adds today's plans of all customers to the next batch, unless an earlier one had them.
     pub(super) fn observe_customers(&self) {
         let today = self.today();
-        for tenant in self.customers() {
-            self.observe_plan(&tenant, today, false);
+        let mut tenants = BTreeSet::from_iter(self.customers());
+        {
+            let observed = self.0.plans.lock();
+            let known = observed.last.keys();
+            tenants.extend(known.filter(|it| observed.was_customer(it, today)).cloned());
+        }
+        for tenant in tenants {
+            self.observe_plan(&tenant, today);
         }
         self.0
             .plans
@@ -86,7 +112,7 @@ impl UsageStore {
     }
 
     /// Adds a tenant's present plan to the next batch. For an earlier day it counts only if no other one is known.
-    pub(super) fn observe_plan(&self, tenant: &TenantId, day: u32, is_being_deleted: bool) {
+    pub(super) fn observe_plan(&self, tenant: &TenantId, day: u32) {
         let Some(sources) = self.0.sources.get() else {
             return;
         };
@@ -97,8 +123,10 @@ impl UsageStore {
             ..Observation::default()
         };
         if day == self.today() {
-            seen.is_customer = (sources.is_customer)(tenant)
-                && (is_being_deleted || !(sources.is_deleted)(tenant));
+            // A tenant whose only setting is undone stays a customer for the day, or the undone plan would win.
+            seen.is_customer = ((sources.is_customer)(tenant)
+                || observed.was_customer(tenant, day))
+                && !(sources.is_deleted)(tenant);
             seen.since_ms = self.now_ms();
             match observed.last.get(tenant) {
                 Some((last, last_day))
@@ -114,19 +142,54 @@ impl UsageStore {
             }
             observed.last.insert(tenant.clone(), (seen.clone(), day));
         }
-        // The deletion of a mistyped id must not put it into a report.
-        if seen.is_customer || !(seen.plan.is_empty() || is_being_deleted) {
-            let month = Month::of_day(day);
-            let plans = observed
-                .unwritten
-                .entry(format!("{month}{SUFFIX}"))
-                .or_default();
-            plans.add(
-                tenant.as_str(),
-                seen,
-                bit(day.saturating_sub(month.days().start)),
-            );
+        if seen.is_customer || !seen.plan.is_empty() {
+            observed.add(tenant, seen, day);
         }
+    }
+
+    /// Adds the last plan of a customer to the next batch. The node that begins its deletion must call this first,
+    /// because only that node is sure to still have the settings.
+    pub fn note_last_plan(&self, tenant: &TenantId) {
+        // Neither a mistyped id nor a repeated deletion may change a report.
+        if let Some(sources) = self.0.sources.get()
+            && (sources.is_customer)(tenant)
+            && !(sources.is_deleted)(tenant)
+        {
+            let last = Observation {
+                is_customer: true,
+                since_ms: self.now_ms() + DELETION_LEAD_MS,
+                plan: (sources.plan)(tenant).unwrap_or_default(),
+            };
+            self.0.plans.lock().add(tenant, last, self.today());
+        }
+    }
+
+    /// Writes such plans on a node that has no batches, and may have no disk. Cancel-safe.
+    pub async fn write_last_plans(&self) {
+        let unwritten = self.0.plans.lock().unwritten.clone();
+        let write = async {
+            for (name, plans) in unwritten {
+                self.0.store.check_shared()?;
+                self.write_plans(&name, plans).await?;
+                self.0.cached.lock().clear();
+            }
+            Ok(())
+        };
+        let written = timeout(BRIEF_TIMEOUT, Box::pin(write)).await;
+        if let Err(error) = written.unwrap_or(Err(StoreError::TimedOut)) {
+            let error = error_chain(&error);
+            tracing::warn!(%error, "cannot store the last plan of a deleted tenant; check the plan of its last day before you bill it");
+        }
+    }
+
+    /// Lets the plan of a tenant that is allowed again outrank the one before its deletion.
+    pub(super) fn observe_deletion(&self, tenant: &TenantId) {
+        let deleted = Observation {
+            since_ms: self.now_ms() + DELETION_LEAD_MS,
+            ..Observation::default()
+        };
+        let last = &mut self.0.plans.lock().last;
+        last.insert(tenant.clone(), (deleted, self.today()));
     }
 
     /// Returns the tenants that have an account or settings now.

@@ -177,7 +177,7 @@ async fn damaged_day_is_reported_and_fails_only_its_tenants() {
     assert!(store.0.failures.is_failing("write usage"));
 }
 
-/// The plan of the only customer; `None` after its deletion, when it has the plan `default`.
+/// The plan of the only tenant; `None` after its deletion. It has the plan `default` if it has no settings.
 type Plan = Arc<Mutex<Option<&'static str>>>;
 
 fn generator(root: &Path, node: usize, clock: &Clock, plan: &Plan) -> UsageStore {
@@ -194,14 +194,15 @@ fn generator(root: &Path, node: usize, clock: &Clock, plan: &Plan) -> UsageStore
         StoreFailures::default(),
     )
     .unwrap();
-    let [listed, known, plan] = [plan; 3].map(Arc::clone);
+    let [listed, known, deleted, plan] = [plan; 4].map(Arc::clone);
+    let own = |plan: &Plan| plan.lock().filter(|it| *it != "default");
     store.connect(UsageSources {
         node: node.to_string(),
         incarnation: 1,
         generators: Box::new(|| Vec::from_iter((0..2).map(|it| (it.to_string(), 1)))),
-        customers: Box::new(move || Vec::from_iter(listed.lock().map(|_| TenantId::single()))),
-        is_customer: Box::new(move |_| known.lock().is_some()),
-        is_deleted: Box::new(|_| false),
+        customers: Box::new(move || Vec::from_iter(own(&listed).map(|_| TenantId::single()))),
+        is_customer: Box::new(move |_| own(&known).is_some()),
+        is_deleted: Box::new(move |_| deleted.lock().is_none()),
         plan: Box::new(move |_| Some(plan.lock().unwrap_or("default").to_owned())),
     });
     store
@@ -256,6 +257,38 @@ async fn forall_changes_and_deletions_a_backup_has_the_last_plan_of_each_day() {
         }
     }
     assert_eq!(got, want);
+}
+
+#[tokio::test]
+async fn plan_before_a_deletion_counts_until_the_tenant_is_allowed_again() {
+    let (root, clock) = (tempfile::tempdir().unwrap(), Clock::manual(0));
+    let (plan, tenant) = (Arc::new(Mutex::new(Some("pro"))), TenantId::single());
+    let [first, late] = [0, 1].map(|node| generator(root.path(), node, &clock, &plan));
+    first.note_last_plan(&tenant);
+    first.write_last_plans().await;
+    // The other node sees the plan of the runtime file before it knows of the deletion.
+    for (seen, want) in [("free", "pro"), ("trial", "trial")] {
+        clock.set(clock.unix_nanos() + 1_000_000_000);
+        *plan.lock() = Some(seen);
+        late.observe_customers();
+        late.write_for(&tenant).await.unwrap();
+        late.write().await.unwrap();
+        let stored: plans::Plans = fetch(&first.0.store, "1970-01-plans").await.unwrap();
+        assert_eq!(stored.on(tenant.as_str(), 0), Some(want));
+    }
+}
+
+#[tokio::test]
+async fn undone_plan_of_a_tenant_without_other_settings_is_not_billed() {
+    let (root, plan) = (tempfile::tempdir().unwrap(), Plan::default());
+    let store = generator(root.path(), 0, &Clock::manual(0), &plan);
+    for present in ["pro", "default"] {
+        *plan.lock() = Some(present);
+        store.observe_customers();
+    }
+    store.write().await.unwrap();
+    let report = store.report(store.this_month(), true).await.unwrap();
+    assert_eq!(report.tenants[0].plans[0].plan, "default");
 }
 
 #[tokio::test]
