@@ -103,7 +103,7 @@ fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Marku
     };
     let overlap = html! { label.field { "Old token stays valid for" input name="overlap" value="24h" size="14"; } };
     html! {
-        div.scroll { table.stacked {
+        div.scroll { table.stacked.tokens {
             thead { tr { @for head in ["Id", "Name", "Roles", "Issued", "Expires", "Last used"] { th scope="col" { (head) } } } }
             tbody { @for token in account.tokens.iter().chain(&account.expired_tokens) { tr {
                 th scope="row" { code { (token.id) } }
@@ -111,7 +111,7 @@ fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Marku
                 td data-head="Roles" { (token.role_names()) }
                 td data-head="Issued" { span {
                     (date(&token.created_at))
-                    @if let Some(issuer) = &token.issued_by { " by " (name(issuer)) }
+                    @if let Some(issuer) = &token.issued_by { br; small.dim { " by " (name(issuer)) } }
                 } }
                 td data-head="Expires" { span {
                     @if let Some(time) = &token.expires_at { (date(time)) } @else { "never" }
