@@ -34,11 +34,11 @@ pub(super) fn permitted(
         return Ok(change.clone());
     };
     let account = record.account.clone().unwrap_or_default();
-    let rights = rights.in_force(&account, now_ms)?;
+    let rights = in_force(rights, &account, now_ms)?;
     match change {
         AccountChange::Issue(request) => {
             let expires_ms = expiry(request, now_ms)?.or(rights.expires_ms);
-            rights.check_covers(&request.roles, expires_ms)?;
+            check_covers(&rights, &request.roles, expires_ms)?;
             if account
                 .tokens
                 .iter()
@@ -61,7 +61,7 @@ pub(super) fn permitted(
         AccountChange::Revoke(request) => {
             let token = account.tokens.iter().find(|token| token.id == request.id);
             let token = token.ok_or(UserOverridesError::UnknownToken)?;
-            rights.check_covers(&token.roles, token.expires_ms)?;
+            check_covers(&rights, &token.roles, token.expires_ms)?;
             Ok(change.clone())
         }
         _ => Err(Forbidden("Only your operator can do this.".to_owned())),
@@ -84,49 +84,51 @@ pub(super) fn note_issuer(account: &mut Account, change: &AccountChange, author:
     }
 }
 
-impl TenantRights {
-    /// Returns what an account leaves of the rights.
-    fn in_force(&self, account: &Account, now_ms: i64) -> Result<Self, UserOverridesError> {
-        if account.is_suspended {
-            let why = "This tenant is suspended. Contact your operator.";
-            return Err(Forbidden(why.to_owned()));
-        }
-        let stored_end_ms = self.token_id.as_ref().and_then(|id| {
-            let token = account.tokens.iter().find(|token| token.id == *id);
-            token.map_or(Some(now_ms), |token| token.expires_ms)
-        });
-        let expires_ms = self.expires_ms.into_iter().chain(stored_end_ms).min();
-        if expires_ms.is_some_and(|end_ms| end_ms <= now_ms) {
-            let why = "Your credential has expired or was revoked. Sign in with another one.";
-            return Err(Forbidden(why.to_owned()));
-        }
-        Ok(Self {
-            expires_ms,
-            ..self.clone()
-        })
+/// Returns what an account leaves of the rights.
+fn in_force(
+    rights: &TenantRights,
+    account: &Account,
+    now_ms: i64,
+) -> Result<TenantRights, UserOverridesError> {
+    if account.is_suspended {
+        let why = "This tenant is suspended. Contact your operator.";
+        return Err(Forbidden(why.to_owned()));
     }
+    let stored_end_ms = rights.token_id.as_ref().and_then(|id| {
+        let token = account.tokens.iter().find(|token| token.id == *id);
+        token.map_or(Some(now_ms), |token| token.expires_ms)
+    });
+    let expires_ms = rights.expires_ms.into_iter().chain(stored_end_ms).min();
+    if expires_ms.is_some_and(|end_ms| end_ms <= now_ms) {
+        let why = "Your credential has expired or was revoked. Sign in with another one.";
+        return Err(Forbidden(why.to_owned()));
+    }
+    Ok(TenantRights {
+        expires_ms,
+        ..rights.clone()
+    })
+}
 
-    /// Rejects a token with a further role or a later expiry.
-    fn check_covers(
-        &self,
-        roles: &[TokenRole],
-        expires_ms: Option<i64>,
-    ) -> Result<(), UserOverridesError> {
-        let lacking = roles.iter().find(|role| !self.roles.contains(role));
-        let excess = match (lacking, self.expires_ms) {
-            (Some(role), _) => format!("has the role {}, which your credential lacks", role.name()),
-            (None, Some(end_ms)) if expires_ms.is_none_or(|ms| ms > end_ms) => {
-                format!(
-                    "outlasts your credential, which expires at {}",
-                    rfc3339(end_ms)
-                )
-            }
-            _ => return Ok(()),
-        };
-        Err(Forbidden(format!(
-            "The token {excess}. To issue or revoke it, ask your operator."
-        )))
-    }
+/// Rejects a token with a further role or a later expiry.
+fn check_covers(
+    rights: &TenantRights,
+    roles: &[TokenRole],
+    expires_ms: Option<i64>,
+) -> Result<(), UserOverridesError> {
+    let lacking = roles.iter().find(|role| !rights.roles.contains(role));
+    let excess = match (lacking, rights.expires_ms) {
+        (Some(role), _) => format!("has the role {}, which your credential lacks", role.name()),
+        (None, Some(end_ms)) if expires_ms.is_none_or(|ms| ms > end_ms) => {
+            format!(
+                "outlasts your credential, which expires at {}",
+                rfc3339(end_ms)
+            )
+        }
+        _ => return Ok(()),
+    };
+    Err(Forbidden(format!(
+        "The token {excess}. To issue or revoke it, ask your operator."
+    )))
 }
 
 /// Returns the end of the lifetime that a request asks for.
