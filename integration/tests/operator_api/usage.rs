@@ -166,7 +166,8 @@ fn invoice_is_not_complete_while_a_crashed_generator_may_have_usage() -> anyhow:
         let reader = Node::start(first, Target::All, &config).await?;
         let _second = Node::start(second, Target::Generator, &config).await?;
         let mut third = Node::start(third, Target::Generator, &config).await?;
-        reader.wait_for_generators(3).await?;
+        // This does not count the reader, which has both roles.
+        reader.wait_for_generators(2).await?;
         let url = reader.admin("/api/v1/usage");
         let spans_until = async |time: String| {
             eventually("the report to be complete", || async {

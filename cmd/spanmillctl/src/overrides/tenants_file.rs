@@ -256,6 +256,14 @@ mod tests {
     }
 
     #[test]
+    fn example_of_the_manual_is_read() {
+        let page = include_str!("../../../../docs/operators/tenants-in-git.md");
+        let example = page.split("```").nth(1).unwrap().trim_start_matches("yaml");
+        let tenants = json!(parse("f", example).unwrap());
+        assert_eq!(tenants["globex"], json!({"plan": "free"}));
+    }
+
+    #[test]
     fn mistakes_are_named() {
         for (text, want) in [
             ("", "has no tenants"),

@@ -7,7 +7,7 @@ use spanmill_app::{Options, check};
 
 /// Top-level keys of configurations for other programs: Prometheus, its adapter for Kubernetes, the
 /// OpenTelemetry Collector, Jaeger, Grafana Agent and kustomize.
-const OTHER_PROGRAMS: [&str; 10] = [
+const OTHER_PROGRAMS: [&str; 11] = [
     "apiVersion",
     "exporters",
     "extensions",
@@ -16,6 +16,7 @@ const OTHER_PROGRAMS: [&str; 10] = [
     "rule_files",
     "rules",
     "scrape_configs",
+    "tenants",
     "traces",
     "transform",
 ];
