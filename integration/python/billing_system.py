@@ -95,6 +95,8 @@ def upgrade():
         if "get" in methods:
             operation = re.sub("([A-Z])", r"_\1", methods["get"]["operationId"]).lower()
             arguments = {"name": "cart"} if operation in ("get_service", "inspect_service") else {}
+            if operation == "export_backup_part":
+                arguments = {"name": call("list_backup_parts", url=ADMIN).parts[0]}
             call(operation, url=ADMIN, **arguments)
 
 
