@@ -1,6 +1,8 @@
 //! `spanmillctl backup`: exports the store to a file, and imports it into any backend.
 
 use std::fmt::Write as _;
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,6 +21,9 @@ const PART: &str = "/api/v1/backup/part";
 /// Added to the usual timeout, because a listing or a deletion can take a minute.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// The number of bytes by which a backup can be recognized.
+const HEADER_BYTES: u64 = 64;
+
 /// The number of parts between two lines of progress.
 const BATCH: usize = 100;
 
@@ -35,7 +40,7 @@ pub(crate) struct Args {
 enum Command {
     /// Writes a backup of a running installation
     Export {
-        /// The file. An existing one is replaced when the new backup is complete
+        /// The file. An earlier backup is replaced when the new one is complete
         file: PathBuf,
     },
     /// Merges a backup into a running installation, whose later changes stay. It can be repeated
@@ -75,6 +80,16 @@ async fn export(file: &Path, client: &ApiClient) -> anyhow::Result<String> {
         "{} is not a regular file; name one, such as spanmill.backup",
         file.display()
     );
+    if let Ok(existing) = File::open(file) {
+        let mut start = Vec::new();
+        existing.take(HEADER_BYTES).read_to_end(&mut start)?;
+        let error = backup_file::decode(&String::from_utf8_lossy(&start)).err();
+        ensure!(
+            start.is_empty() || error != Some(backup_file::BackupFileError::NoBackup),
+            "{} exists and is not a backup; name another file, or delete it",
+            file.display()
+        );
+    }
     let request = Request::operator("/api/v1/backup").extra_timeout(EXTRA_TIMEOUT);
     let names = client.send(&request).await?.parse::<BackupIndex>()?.parts;
     let request = |name: &String| Ok(Request::operator(&path(PART, &[("name", name)])?));
@@ -86,11 +101,9 @@ async fn export(file: &Path, client: &ApiClient) -> anyhow::Result<String> {
         .write(backup_file::encode(parts).as_bytes())
         .with_context(|| format!("cannot write {}", file.display()))?;
     let tenants = names.iter().filter(|it| it.starts_with("tenant/")).count();
-    let dates = names.iter().filter(|it| it.starts_with("usage/"));
     Ok(format!(
-        "{}: {tenants} tenants, and usage of {} days and months\n",
-        file.display(),
-        dates.filter(|it| !it.ends_with("-plans")).count()
+        "{}: {tenants} tenants, and all stored usage\n",
+        file.display()
     ))
 }
 

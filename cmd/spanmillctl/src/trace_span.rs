@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, anyhow, ensure};
-use api::tenants::EffectiveSetting;
+use api::accounts::TenantState;
+use api::tenants::{EffectiveSetting, TenantResponse};
 use app::config::Loaded;
 use app::{Options, StartError};
 use distributor::conversion::zipkin;
@@ -82,7 +83,22 @@ pub(crate) async fn run_live(mut args: Args, client: &ApiClient) -> anyhow::Resu
     let listed: Vec<EffectiveSetting> = client.send(&request).await?.parse()?;
     let config = overrides::config_in_force(&listed)
         .context("cannot read the server's settings; use the spanmillctl of its version")?;
-    explain_with(&args, Some(config))
+    let request = Request::operator(&format!("/api/v1/tenants/{}", args.tenant));
+    let status = client
+        .send(&request)
+        .await
+        .and_then(|it| it.parse::<TenantResponse>());
+    let notice = match status.map(|it| it.state) {
+        Ok(TenantState::Active) => "",
+        Ok(_) => "The tenant is suspended or deleted, so its spans are rejected. Otherwise:\n\n",
+        Err(error) => {
+            progress(&format!(
+                "warning: the tenant's state is unknown: {error:#}"
+            ));
+            ""
+        }
+    };
+    Ok(notice.to_owned() + &explain_with(&args, Some(config))?)
 }
 
 fn explain_with(args: &Args, in_force: Option<TenantConfig>) -> anyhow::Result<String> {

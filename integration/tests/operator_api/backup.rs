@@ -235,6 +235,9 @@ async fn unknown_plan_stops_the_import_unless_it_may_be_left_out() -> anyhow::Re
     ] {
         control(&old, command).await?;
     }
+    control(&old, &format!("backup export {file}")).await?;
+    let mistake = control(&old, &format!("backup export {plans}")).await;
+    assert!(mistake.unwrap_err().to_string().contains("is not a backup"));
     let import = format!("backup import {file} --yes");
     let error = control(&new, &import).await.unwrap_err().to_string();
     assert!(

@@ -136,7 +136,7 @@ async fn undo_for_five_hundred_tenants_keeps_the_plans_that_changed_meanwhile() 
         let undone = control(&url, "overrides undo more --all-tenants").await?;
         assert!(
             undone.contains("t20:\nconflict")
-                && undone.contains("Undone now: 500. With conflicts: 1."),
+                && undone.contains("Undone now: 499. With conflicts: 1."),
             "{undone}"
         );
         for index in 0..500 {
@@ -171,6 +171,15 @@ async fn harmful_change_stops_after_the_first_wave_also_when_it_is_repeated() ->
         assert!(
             accepted.contains("8, of which 3 are new") && accepted.contains("no processor"),
             "{accepted}"
+        );
+        let undone = control(
+            &url,
+            "overrides undo none --tenants t0,t1,t2,t3,t4,t5 --yes",
+        )
+        .await?;
+        assert!(
+            undone.contains("these tenants keep it: t6, t7."),
+            "{undone}"
         );
         Ok(())
     };
@@ -231,5 +240,8 @@ async fn trace_span_uses_a_filter_from_the_api() -> anyhow::Result<()> {
     let command = format!("trace-span --live --tenant acme {}", file.path().display());
     let text = control(&spanmill.admin(""), &command).await?;
     assert!(text.contains("span_metrics_filtered"), "{text}");
+    control(&spanmill.admin(""), "tenant suspend acme").await?;
+    let text = control(&spanmill.admin(""), &command).await?;
+    assert!(text.starts_with("The tenant is suspended"), "{text}");
     Ok(())
 }

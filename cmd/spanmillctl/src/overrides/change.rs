@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::change_text;
 use super::merge_patch::MergePatch;
-use super::report::Report;
+use super::report::{Report, some_of};
 use super::rollout::RolloutOptions;
 use super::selection::{Listing, Selection};
 use crate::api_client::{ApiClient, Request};
@@ -83,6 +83,10 @@ pub(super) struct Undo {
     /// List the settings that would go back and the conflicts, but change nothing
     #[arg(long)]
     dry_run: bool,
+
+    /// Has no effect. People add it because `set` needs it, and a remedy must not fail for that
+    #[arg(long = "yes", hide = true)]
+    _yes: bool,
 
     #[command(flatten)]
     pub(super) selection: Selection,
@@ -185,14 +189,19 @@ impl Rollback {
 impl Undo {
     /// Undoes the change for one tenant or for the selected ones.
     pub(super) async fn run(&self, client: &ApiClient) -> anyhow::Result<Report> {
-        let tenants = if self.selection.is_given() {
-            Vec::from_iter(self.selection.resolve(&Listing::read(client).await?)?)
+        let (tenants, others) = if self.selection.is_given() {
+            let listing = Listing::read(client).await?;
+            let selected = self.selection.resolve(&listing)?;
+            listing
+                .tenants
+                .into_keys()
+                .partition(|id| selected.contains(id))
         } else {
             let tenant = client
                 .tenant()
                 .await
                 .context("--all-tenants is not given")?;
-            vec![tenant.to_string()]
+            (vec![tenant.to_string()], Vec::new())
         };
         let body = UndoRequest {
             name: self.name.clone(),
@@ -203,13 +212,20 @@ impl Undo {
         } else {
             Mode::Store
         };
-        let request = |tenant: &str| {
+        let request = |mode: Mode, tenant: &str| {
             mode.request(&format!("{}/undo", overrides_path(tenant)))
                 .json(Method::POST, &body)
         };
         let mut report = Report::default();
         // An undo is a remedy, so a tenant that fails must not hold up the others.
-        report.send(client, &tenants, usize::MAX, request).await;
+        report
+            .send(client, &tenants, usize::MAX, |id| request(mode, id))
+            .await;
+        let undone = report
+            .results
+            .iter()
+            .filter(|it| it.stored && (it.conflicts.is_empty() || !it.changes.is_empty()))
+            .count();
         let found = report
             .results
             .iter()
@@ -221,10 +237,24 @@ impl Undo {
             .filter(|it| !it.conflicts.is_empty())
             .count();
         report.summary.push(format!(
-            "Tenants that got {}: {found}. Undone now: {}. With conflicts: {conflicts}.",
-            self.name,
-            report.stored()
+            "Tenants that got {}: {found}. Undone now: {undone}. With conflicts: {conflicts}.",
+            self.name
         ));
+        // The selection of the change itself misses a tenant that has got another plan since.
+        let mut outside = Report::default();
+        outside
+            .send(client, &others, usize::MAX, |id| {
+                request(Mode::Validate, id)
+            })
+            .await;
+        let missed = outside.results.iter().filter(|it| !it.changes.is_empty());
+        let missed = Vec::from_iter(missed.map(|it| &it.tenant));
+        if !missed.is_empty() {
+            report.summary.push(format!(
+                "Outside the selection, these tenants keep it: {}. --all-tenants includes them.",
+                some_of(&missed)
+            ));
+        }
         let advice = if report.is_incomplete {
             "Correct the errors above, and run the command again."
         } else if found == 0 {
