@@ -59,7 +59,7 @@ pub struct StoredToken {
     /// The tenant's credential that issued it; `None` for an operator. The history can have dropped that entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) issued_by: Option<String>,
-    /// Whether it ends with a long-lived credential that issued it, so that nobody has chosen its lifetime.
+    /// Whether the token has inherited its expiry from a long-lived credential.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) inherits_warning: bool,
 }

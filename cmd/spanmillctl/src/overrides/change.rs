@@ -92,7 +92,7 @@ pub(super) struct Undo {
     pub(super) selection: Selection,
 }
 
-/// What the server does with a change.
+/// The way in which the server handles a change.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Mode {
     Store,

@@ -18,7 +18,7 @@ use crate::record_store::Loaded;
 use crate::tombstones::Tombstone;
 use crate::user_document::UserDocument;
 
-/// What the import of a tenant does.
+/// The effect of a tenant's import.
 #[derive(Debug, Default)]
 pub struct ImportPlan {
     /// The deletion and the readmission that the caller has to apply before [`OperatorOverrides::import`].

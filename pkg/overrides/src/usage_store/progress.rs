@@ -54,7 +54,7 @@ pub(super) enum State {
     Lost,
 }
 
-/// What a generator knows after a batch.
+/// A generator's progress report after a batch.
 #[derive(Clone, Debug)]
 pub(super) struct Update {
     pub(super) node: String,
