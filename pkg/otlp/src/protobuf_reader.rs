@@ -26,6 +26,11 @@ pub enum WireError {
     /// Groups or values are nested deeper than the limit.
     #[error("nested deeper than {MAX_DEPTH} levels")]
     TooDeep,
+    /// A request has no spans, but content that does not fit OTLP.
+    #[error(
+        "it has no spans, but fields of another format; send Zipkin and Jaeger to their own receivers"
+    )]
+    OtherFormat,
 }
 
 /// The largest depth of nested groups and values, as in prost.

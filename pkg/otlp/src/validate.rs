@@ -62,7 +62,7 @@ impl RejectedSpans {
 /// # Errors
 ///
 /// [`WireError`] if the request, a `ResourceSpans` or a `ScopeSpans` is not protobuf. Then none of
-/// its spans can be trusted.
+/// its spans can be trusted. Also if it is a message of another protocol.
 pub fn check(request: &[u8]) -> Result<Checked, WireError> {
     let mut checked = Checked::default();
     for resource_spans in Request::new(request).resource_spans() {
@@ -85,7 +85,30 @@ pub fn check(request: &[u8]) -> Result<Checked, WireError> {
     if checked.rejected.total() > 0 {
         checked.rewritten = Some(without_rejected(request)?);
     }
+    if checked.spans == 0 {
+        check_without_spans(request).map_err(|_| WireError::OtherFormat)?;
+    }
     Ok(checked)
+}
+
+/// Checks that a request without spans is OTLP. Readers skip unknown fields, so a message of another protocol can look
+/// like an empty request, and its sender would never learn that nothing counts.
+#[cold]
+fn check_without_spans(request: &[u8]) -> Result<(), WireError> {
+    for message in Request::new(request).resource_spans() {
+        let mut fields = Fields::new(message?.as_bytes());
+        while let Some((number, value)) = fields.read()? {
+            match number {
+                resource_spans::RESOURCE => {
+                    let mut resource = Fields::new(value.bytes(number)?);
+                    while resource.read()?.is_some() {}
+                }
+                resource_spans::SCOPE_SPANS | resource_spans::SCHEMA_URL => {}
+                _ => return Err(WireError::OtherFormat),
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Checks the ids of one encoded span.
@@ -242,6 +265,24 @@ mod tests {
         assert_eq!(check_span(&late), Err(SpanRejection::MalformedSpan));
         late.push(0);
         assert_eq!(check_span(&late), Err(SpanRejection::InvalidTraceId));
+    }
+
+    #[test]
+    fn message_of_another_protocol_is_no_empty_request() {
+        let field = |number: u8, data: &[u8]| [&[number << 3 | 2, data.len() as u8], data].concat();
+        // Root spans of Zipkin. The second trace id happens to be valid protobuf.
+        for (trace_id, name) in [([0x7f; 16], Vec::new()), ([0x10; 16], field(5, b"get"))] {
+            let span = [field(1, &trace_id), field(3, &[1; 8]), name].concat();
+            assert_eq!(check(&field(1, &span)), Err(WireError::OtherFormat));
+        }
+        assert_eq!(
+            check(&request(Vec::new()).encode_to_vec()).unwrap().spans,
+            0
+        );
+        // Beside spans, an unknown field can be one of a later OTLP.
+        let valid = request(vec![span("a", &[1; 16], &[1; 8])]).encode_to_vec();
+        let later = [valid, field(1, &field(5, b"new"))].concat();
+        assert_eq!(check(&later).unwrap().spans, 1);
     }
 
     #[test]
