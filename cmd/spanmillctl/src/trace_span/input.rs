@@ -136,10 +136,11 @@ fn newlines(text: &[u8]) -> usize {
 
 /// Converts a document with traces. Returns an empty request for other telemetry.
 fn document_to_protobuf(json: &RawValue, options: zipkin::Options) -> anyhow::Result<Vec<u8>> {
-    let document: Value = serde_json::from_str(json.get())?;
-    match document.get("resourceSpans") {
+    let mut document: Value = serde_json::from_str(json.get())?;
+    match document.get_mut("resourceSpans").map(use_hexadecimal_ids) {
         // Errors then have their position in the text.
-        Some(_) => request_to_protobuf(json.get()),
+        Some(0) => request_to_protobuf(json.get()),
+        Some(_) => request_to_protobuf(&document.to_string()),
         None => value_to_protobuf(document, options),
     }
 }
@@ -206,28 +207,27 @@ fn resource_spans_to_protobuf(mut resource_spans: Value) -> anyhow::Result<Vec<u
     request_to_protobuf(&json!({ "resourceSpans": resource_spans }).to_string())
 }
 
-/// Converts ids from base64, in which Tempo returns them in JSON, to hexadecimal.
-fn use_hexadecimal_ids(value: &mut Value) {
+/// Converts ids from base64, in which Tempo and protobuf libraries write them in JSON, to hexadecimal. Returns
+/// their number.
+fn use_hexadecimal_ids(value: &mut Value) -> usize {
+    let convert = |(name, value): (&String, &mut Value)| {
+        let length = match name.as_str() {
+            "traceId" | "trace_id" => 16,
+            "spanId" | "span_id" | "parentSpanId" | "parent_span_id" => 8,
+            _ => return use_hexadecimal_ids(value),
+        };
+        let id = value.as_str().and_then(|text| STANDARD.decode(text).ok());
+        let Some(id) = id.filter(|id| id.len() == length) else {
+            return 0;
+        };
+        let id = id.iter().map(|byte| format!("{byte:02x}"));
+        *value = Value::String(id.collect());
+        1
+    };
     match value {
-        Value::Array(values) => values.iter_mut().for_each(use_hexadecimal_ids),
-        Value::Object(fields) => {
-            for (name, value) in fields {
-                let length = match name.as_str() {
-                    "traceId" => 16,
-                    "spanId" | "parentSpanId" => 8,
-                    _ => {
-                        use_hexadecimal_ids(value);
-                        continue;
-                    }
-                };
-                let id = value.as_str().and_then(|text| STANDARD.decode(text).ok());
-                if let Some(id) = id.filter(|id| id.len() == length) {
-                    let id = id.iter().map(|byte| format!("{byte:02x}"));
-                    *value = Value::String(id.collect());
-                }
-            }
-        }
-        _ => {}
+        Value::Array(values) => values.iter_mut().map(use_hexadecimal_ids).sum(),
+        Value::Object(fields) => fields.iter_mut().map(convert).sum(),
+        _ => 0,
     }
 }
 

@@ -187,6 +187,11 @@ fn traces_are_read_as_other_tools_write_them() {
         ("a list", format!(r#"[{{"resourceSpans":[{client},{server}]}}]"#).into()),
         ("snake case", request.replace("resourceSpans", "resource_spans").into()),
         ("Grafana", request.replace("resourceSpans", "batches").into()),
+        ("a protobuf library", base64.replace("batches", "resourceSpans").into()),
+        (
+            "base64 in snake case",
+            base64.replace("parentSpan", "parent_span").replace("Id\"", "_id\"").into(),
+        ),
         ("Tempo", base64.into()),
         ("Tempo, version 2 of the API", format!(r#"{{"trace":{request}}}"#).into()),
         ("Jaeger", format!(r#"{{"result":{request}}}"#).into()),
