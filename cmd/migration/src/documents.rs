@@ -129,6 +129,13 @@ pub(crate) fn find(input: &Input<'_>, file: File<'_>) -> Result<Vec<Document>, C
             .collector_version
             .or_else(|| version_of_pods(file.text));
     }
+    if found.is_empty() && refers_to_chart(file.text) {
+        return Err(unusable(
+            "refers to a Helm chart, but lacks the configuration that the chart makes; convert the output of \
+             `helm template` with the same values"
+                .to_owned(),
+        ));
+    }
     if found.is_empty() && file.text.lines().any(|line| line.starts_with("kind: ")) {
         let program = input.format.program();
         return Err(unusable(format!(
@@ -136,6 +143,18 @@ pub(crate) fn find(input: &Input<'_>, file: File<'_>) -> Result<Vec<Document>, C
         )));
     }
     Ok(if found.is_empty() { whole() } else { found })
+}
+
+/// Returns whether a file has an object with which Argo CD, Flux, k3s or kustomize installs a chart.
+fn refers_to_chart(text: &str) -> bool {
+    let kinds = text.lines().filter_map(|line| line.strip_prefix("kind: "));
+    let mut kinds = kinds.filter_map(|rest| rest.split_whitespace().next());
+    kinds.any(|kind| match kind.trim_matches(['"', '\'']) {
+        "Application" | "ApplicationSet" => text.contains("chart:") || text.contains("helm:"),
+        "HelmRelease" | "HelmChart" => true,
+        "Kustomization" => text.contains("helmCharts:"),
+        _ => false,
+    })
 }
 
 /// Reads the files without a configuration as further values of the Collector's chart, if another file

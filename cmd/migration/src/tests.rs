@@ -302,6 +302,41 @@ fn reports_what_the_pipeline_hides() {
 }
 
 #[test]
+fn other_spelling_of_bounds_is_reported() {
+    for is_on in [true, false] {
+        let text = collector("", "", &format!("enable_open_metrics: {is_on}"))
+            .replace("prometheusremotewrite", "prometheus")
+            .replace("http://p/write", "localhost:8889");
+        let printed = printed(Format::Collector, &text);
+        assert_eq!(printed.contains("le=\"1.0\""), is_on, "{printed}");
+    }
+}
+
+#[test]
+fn objects_that_install_a_chart_get_the_advice_to_render_it() {
+    for (text, want) in [
+        (
+            "kind: Application\nspec: {source: {chart: tempo}}",
+            "helm template",
+        ),
+        ("kind: \"HelmRelease\" # Flux\r\nspec: {}", "helm template"),
+        (
+            "kind: Kustomization\nhelmCharts: [{name: tempo}]",
+            "helm template",
+        ),
+        (
+            "kind: Service\nmetadata: {labels: {chart: tempo}}",
+            "check --from",
+        ),
+    ] {
+        for format in [Format::Tempo, Format::Collector, Format::Alloy] {
+            let error = run(format, text, false).map(drop).unwrap_err().to_string();
+            assert!(error.contains(want), "{text}: {error}");
+        }
+    }
+}
+
+#[test]
 fn files_without_anything_to_convert_are_explained() {
     let [(_, _, alloy), _, (_, _, agent), (_, _, collector), _] = SAMPLES;
     for (name, format, text, want) in [

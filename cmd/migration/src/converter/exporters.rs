@@ -264,7 +264,16 @@ impl Converter<'_> {
                 .push(Statement::new(entry, call, Expr::always()));
         }
         report_scraping(exporter.get("endpoint").unwrap_or(exporter));
-        let keys = &["send_timestamps", "enable_open_metrics", "sending_queue"];
+        match exporter.flag("enable_open_metrics") {
+            Some((setting, true)) => setting.report(
+                Differs,
+                "spanmill writes whole bounds as le=\"1\", not le=\"1.0\"; unless the scraper normalizes them, as \
+                 Prometheus 3 does, these buckets become new series, so change queries that name such a bound",
+            ),
+            Some((setting, false)) => setting.report(NotNeeded, "spanmill negotiates the format"),
+            None => {}
+        }
+        let keys = &["send_timestamps", "sending_queue"];
         exporter.report_keys(
             NotNeeded,
             keys,
