@@ -259,7 +259,7 @@ async fn increases_add_up_across_a_planned_restart_and_a_crash() -> anyhow::Resu
 
 /// The first home still has its baselines when the tenant returns.
 #[test]
-fn tenant_that_moves_away_and_back_is_not_counted_twice() -> anyhow::Result<()> {
+fn increases_add_up_across_planned_moves_and_restarts_in_a_cluster() -> anyhow::Result<()> {
     Network::run(async |mut network| {
         let [d1, g1, g2] = network.add_hosts(["d1", "g1", "g2"])?;
         let destination = Destination::start(network.own_address(), &[]).await?;
@@ -275,27 +275,37 @@ fn tenant_that_moves_away_and_back_is_not_counted_twice() -> anyhow::Result<()> 
         destination.wait_for_total(5.0).await?;
 
         let mut g2 = Node::start(g2, Target::Generator, &config).await?;
-        wait_for_baselines(&g2).await?;
+        eventually("the first collection after the move", || async {
+            ensure!(
+                g2.metrics()
+                    .await?
+                    .sum("spanmill_remote_write_samples_sent_total", &[])
+                    > 0.0
+            );
+            Ok(())
+        })
+        .await?;
         push(&d1.otlp_http(), "op", 7, 200).await?;
         destination.wait_for_total(12.0).await?;
+        ensure!(g2.metrics().await?.sum(DROPPED, &[]) == 0.0);
 
-        g2.stop().await?;
-        wait_for_baselines(&g1).await?;
+        // These spans are usually in no sample yet when the tenant moves.
         push(&d1.otlp_http(), "op", 11, 300).await?;
-        destination.wait_for_total(23.0).await?;
+        g2.stop().await?;
+        push(&d1.otlp_http(), "op", 13, 400).await?;
+        destination.wait_for_total(36.0).await?;
+        ensure!(g1.metrics().await?.sum(DROPPED, &[]) == 0.0);
+
+        // Without a successor, the baselines are in the saved state.
+        g1.restart().await?;
+        d1.wait_for_generators(1).await?;
+        let url = d1.otlp_http();
+        eventually("a push", || push(&url, "op", 17, 500)).await?;
+        destination.wait_for_total(53.0).await?;
+        ensure!(g1.metrics().await?.sum(DROPPED, &[]) == 0.0);
         d1.stop().await?;
         g1.stop().await.map(drop)
     })
-}
-
-/// Waits for the first collection of a new home, which is not sent.
-async fn wait_for_baselines(home: &Node) -> anyhow::Result<()> {
-    eventually("the first collection after the move", || async {
-        let reason = [("reason", "no_delta_baseline")];
-        ensure!(home.metrics().await?.sum(DROPPED, &reason) > 0.0);
-        Ok(())
-    })
-    .await
 }
 
 #[tokio::test]

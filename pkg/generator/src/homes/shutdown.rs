@@ -129,6 +129,14 @@ impl Homes {
         !self.state.voter.is_needed()
     }
 
+    /// Returns whether a destination with delta temporality lacks samples of a tenant whose home this is.
+    pub fn has_pending_deltas(&self) -> bool {
+        self.tenants.all().into_iter().any(|(_, instance)| {
+            let writer = instance.collector.writer.as_ref();
+            instance.is_home() && writer.is_some_and(|it| it.has_pending_deltas())
+        })
+    }
+
     fn try_with_tenant<T>(
         &self,
         tenant: &TenantId,

@@ -31,6 +31,9 @@ const MAX_THREADS: usize = 16;
 /// How often a stop checks whether other generators have everything.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How long destinations with delta temporality may delay the saving of states at a stop.
+const DELTA_PATIENCE: Duration = Duration::from_secs(5);
+
 /// Makes the calls of a generator about the homes of tenants.
 #[derive(Clone, Debug)]
 pub struct HomeCalls {
@@ -224,6 +227,7 @@ impl HomeCalls {
                 "no generator continues these series, so they have ended"
             );
         }
+        let started = Instant::now();
         let settled = async {
             while self
                 .blocking(|homes| homes.is_settled(Instant::now()))
@@ -239,6 +243,14 @@ impl HomeCalls {
                 "the last calls between generators did not end in time, so last samples may be missing; raise shutdown_deadline"
             );
         }
+        // A saved state has only the baselines of destinations that have all samples.
+        let delivered = async {
+            while self.blocking(Homes::has_pending_deltas).await == Some(true) {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        let left = patience.saturating_sub(started.elapsed());
+        let _ = timeout(left.min(DELTA_PATIENCE), delivered).await;
         self.group.shutdown.trigger();
         self.group.tasks.join(patience).await;
     }

@@ -192,6 +192,8 @@ pub struct TenantState {
     pub usage: ::prost::alloc::vec::Vec<u8>,
     #[prost(uint64, tag = "30")]
     pub series: u64,
+    #[prost(bytes = "vec", tag = "31")]
+    pub baselines: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScrapeMark {

@@ -102,11 +102,25 @@ impl TenantWriter {
         (newest_ms > i64::MIN).then_some(newest_ms)
     }
 
+    /// Returns the baselines of delta temporality for the tenant's next home. No sample may be appended after this
+    /// call, until the next [`take_over`](Self::take_over).
+    pub fn export_baselines(&self) -> Vec<u8> {
+        self.tenant.export_baselines()
+    }
+
+    /// Returns whether a destination with delta temporality may lack samples.
+    pub fn has_pending_deltas(&self) -> bool {
+        self.tenant.has_pending_deltas()
+    }
+
     /// Records that another generator may have sent the tenant's samples before this time, in
     /// milliseconds since the Unix epoch. Delta temporality then does not repeat their increases.
-    pub fn take_over(&self, first_ms: i64) {
+    ///
+    /// `baselines` is empty, or from the last generator that has written samples.
+    pub fn take_over(&self, first_ms: i64, baselines: &[u8]) {
         let tenant = &self.tenant;
-        tenant.takeovers.add(first_ms, !tenant.is_delivered());
+        let valid_from_ms = tenant.import_baselines(baselines).unwrap_or(first_ms);
+        tenant.takeovers.add(valid_from_ms, !tenant.is_delivered());
         let endpoints = tenant.wanted().endpoints;
         let has_delta = endpoints
             .iter()

@@ -5,6 +5,7 @@
 //! destination that is new.
 
 mod exporting;
+mod moved_baselines;
 
 use std::collections::VecDeque;
 use std::mem;

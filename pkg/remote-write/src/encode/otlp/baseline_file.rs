@@ -1,4 +1,4 @@
-//! Keeps the baselines of a queue from a planned stop to the next start.
+//! Keeps the baselines of a queue from a planned stop to the next start, and encodes them for a tenant's next home.
 //!
 //! The file names the positions of the queue's cursor. It is used only while the cursor is still
 //! there: otherwise later samples were sent, and their increases would be counted twice.
@@ -7,13 +7,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use encoding::{Fields, put_signed, put_varint};
+use encoding::{Fields, put_bytes, put_signed, put_varint};
 
-use super::delta::{Baselines, Changes, Sample};
+use super::delta::{Baselines, Changes, Sample, SeriesKey};
 use super::totals::Totals;
 use crate::spool::checked_file;
 
 const MAGIC: [u8; 8] = *b"spanbase";
+const MOVED_VERSION: u8 = 1;
 
 /// Saves baselines beside a cursor, whose shards are at `positions`. Without any, there is no file.
 ///
@@ -26,21 +27,7 @@ pub(crate) fn write(cursor: &Path, positions: &[u64], baselines: &Baselines) -> 
         return Ok(());
     }
     let mut out = head(positions);
-    for (key, sample) in all {
-        let totals = &sample.totals;
-        out.extend_from_slice(&key.to_le_bytes());
-        put_signed(&mut out, sample.start_ms);
-        put_signed(&mut out, sample.time_ms);
-        out.extend_from_slice(&totals.sum.to_le_bytes());
-        put_varint(&mut out, totals.zero_count);
-        out.push(totals.scale as u8);
-        put_varint(&mut out, totals.bounds);
-        put_varint(&mut out, totals.buckets.len() as u64);
-        for (index, count) in &totals.buckets {
-            put_signed(&mut out, (*index).into());
-            put_varint(&mut out, *count);
-        }
-    }
+    put_series(&mut out, &all);
     checked_file::write(&path(cursor), &MAGIC, &out, false)
 }
 
@@ -62,6 +49,46 @@ pub(crate) fn take(cursor: &Path, positions: &[u64]) -> Changes {
 /// Removes the file beside a cursor, if there is one.
 pub(crate) fn remove(cursor: &Path) {
     let _ = std::fs::remove_file(path(cursor));
+}
+
+/// Appends the baselines of a destination to those that move to the tenant's next home.
+pub(crate) fn put_moved(out: &mut Vec<u8>, destination: u64, all: &[(SeriesKey, Arc<Sample>)]) {
+    if out.is_empty() {
+        out.push(MOVED_VERSION);
+    }
+    let mut series = Vec::new();
+    put_series(&mut series, all);
+    put_varint(out, destination);
+    put_bytes(out, &series);
+}
+
+/// Returns the moved baselines of a destination; `None` if it has none, or if they cannot be read.
+pub(crate) fn find_moved(bytes: &[u8], destination: u64) -> Option<Changes> {
+    let mut fields = Fields::new(bytes.strip_prefix(&[MOVED_VERSION])?);
+    loop {
+        let (key, series) = (fields.varint().ok()?, fields.bytes().ok()?);
+        if key == destination {
+            return parse(series);
+        }
+    }
+}
+
+fn put_series(out: &mut Vec<u8>, all: &[(SeriesKey, Arc<Sample>)]) {
+    for (key, sample) in all {
+        let totals = &sample.totals;
+        out.extend_from_slice(&key.to_le_bytes());
+        put_signed(out, sample.start_ms);
+        put_signed(out, sample.time_ms);
+        out.extend_from_slice(&totals.sum.to_le_bytes());
+        put_varint(out, totals.zero_count);
+        out.push(totals.scale as u8);
+        put_varint(out, totals.bounds);
+        put_varint(out, totals.buckets.len() as u64);
+        for (index, count) in &totals.buckets {
+            put_signed(out, (*index).into());
+            put_varint(out, *count);
+        }
+    }
 }
 
 fn path(cursor: &Path) -> PathBuf {
@@ -133,6 +160,17 @@ mod tests {
             std::fs::write(path(&cursor), kept).unwrap();
             assert_eq!(take(&cursor, &[3, 300]), saved, "{version}");
             assert!(!path(&cursor).exists());
+        }
+
+        let mut moved = Vec::new();
+        put_moved(&mut moved, 1, &[]);
+        put_moved(&mut moved, 2, &baselines.all());
+        let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "moved-baselines");
+        format.check(1, &moved).unwrap();
+        for (version, kept) in format.kept().unwrap() {
+            assert_eq!(find_moved(&kept, 2).as_ref(), Some(&saved), "{version}");
+            assert_eq!(find_moved(&kept, 3), None);
+            assert_eq!(find_moved(&kept[..kept.len() - 1], 2), None);
         }
     }
 }

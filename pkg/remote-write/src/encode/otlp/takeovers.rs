@@ -18,7 +18,8 @@ const FILE: &str = "takeovers";
 const MAX_TIMES: usize = 1024;
 
 /// The times of a tenant's takeovers, in milliseconds since the Unix epoch. Each is after the
-/// samples of the previous home, and not after the first sample of this one.
+/// samples of the previous home, and not after the first sample of this one. If that home has passed
+/// its baselines on, it is the time of its last samples, so that only these stay valid.
 #[derive(Debug, Default)]
 pub(crate) struct Takeovers(Mutex<Vec<i64>>);
 

@@ -65,7 +65,10 @@ impl RoleHandle<'_> {
             instance.metrics.usage(None);
             self.start_increments(&paused);
         });
+        // Only a final state has baselines: a successor that continues it knows that no later sample exists.
+        let writer = instance.collector.writer.as_ref();
         let state = TenantState {
+            baselines: writer.map(|it| it.export_baselines()).unwrap_or_default(),
             activity,
             learned,
             ..cut.state
@@ -117,6 +120,7 @@ impl RoleHandle<'_> {
         // The tenant may have been without a home for long. Its series must not end before their counts are in a
         // sample.
         paused.collections.collector.keep_idle_series_once();
+        let baselines = state.as_ref().map_or(&[][..], |&(_, it)| &it.baselines);
         let (registry, continued) = match state {
             Some(((registry, header), state)) => {
                 registry.set_limits(limits);
@@ -142,7 +146,10 @@ impl RoleHandle<'_> {
         drop(paused);
         let rejected = self.add_registry(&exclusive.ingest(), &increments);
         if let Some(writer) = &collector.writer {
-            writer.take_over(inherited_ms.min(collector.last_sample().ms() + 1));
+            writer.take_over(
+                inherited_ms.min(collector.last_sample().ms() + 1),
+                baselines,
+            );
         }
         rejected
     }

@@ -221,7 +221,7 @@ async fn increases_that_another_home_has_sent_are_left_out_also_after_a_restart(
     let first = start(vec![settings.clone()], false);
     let writer = first.writer("acme");
     write_counter(&writer, 10, 1.0);
-    writer.take_over(35);
+    writer.take_over(35, &[]);
     write_counter(&writer, 40, 15.0);
     write_counter(&writer, 50, 31.0);
     let second = restart(first, &settings, true).await;
@@ -306,4 +306,48 @@ async fn unchanged_samples_need_no_request_and_do_not_end_a_back_off() {
     write_counter(&writer, 30, 2.0);
     fixture.flush().await;
     assert_eq!(queue.failures(), 0);
+}
+
+/// The model: an increase arrives once, unless a move since the previous collection had no baselines.
+#[tokio::test]
+async fn only_moves_without_baselines_lose_a_collection() {
+    let (destination, settings) = OtlpDestination::start("delta").await;
+    let nodes = [(); 3].map(|()| start(vec![settings.clone()], false));
+    let writers = nodes.each_ref().map(|node| node.writer("acme"));
+    write_counter(&writers[0], 10, 10.0);
+    nodes[0].flush().await;
+    destination.take();
+    let (mut home, mut last_ms, mut has_baseline) = (0, 10, true);
+    for time_ms in 11..200_i64 {
+        let random = xxhash_rust::xxh3::xxh3_64(&time_ms.to_le_bytes()) as usize;
+        if random % 8 < 4 {
+            write_counter(&writers[home], time_ms, time_ms as f64);
+            nodes[home].flush().await;
+            let increase = format!("{last_ms}..{time_ms} {}", time_ms - last_ms);
+            let want = has_baseline.then_some(increase.as_str());
+            assert_eq!(destination.take(), increases(want.as_slice()), "{time_ms}");
+            (last_ms, has_baseline) = (time_ms, true);
+        } else {
+            let mut baselines = writers[home].export_baselines();
+            if random % 8 == 7 {
+                (baselines, has_baseline) = (Vec::new(), false);
+            }
+            home = random / 8 % nodes.len();
+            writers[home].take_over(time_ms, &baselines);
+        }
+    }
+}
+
+#[tokio::test]
+async fn baselines_do_not_move_while_samples_are_pending() {
+    let (destination, settings) = OtlpDestination::start("delta").await;
+    let fixture = start(vec![settings], false);
+    let writer = fixture.writer("acme");
+    write_counter(&writer, 10, 1.0);
+    fixture.flush().await;
+    let delivered = writer.export_baselines();
+    destination.respond_with(503);
+    write_counter(&writer, 20, 3.0);
+    assert!(!delivered.is_empty() && writer.export_baselines().is_empty());
+    assert_eq!(writer.tenant.import_baselines(&delivered), None);
 }
