@@ -77,6 +77,8 @@ pub enum AttentionKind {
     AtLimit,
     /// Spans are discarded for a reason that needs action.
     Discards,
+    /// A query metric lacks spans, because its query has failed.
+    QueryMetric,
     /// A token expires within two weeks.
     ExpiringToken,
     /// A tenant uses at least 80 % of a limit.

@@ -62,6 +62,15 @@ const MAX_WAITING_SERIES: usize = 5_000;
 /// The most memory for decoded parts of the log, in bytes. A period has few spans.
 const MAX_CACHE_BYTES: usize = 16 << 20;
 
+/// The causes of missing spans, as the tenant sees them. Errors can have paths, so only the log has these.
+const TOO_SLOW: &str = "Its query took too long: use a narrower filter.";
+const NO_MEMORY: &str =
+    "Its query ran out of memory: group by fewer attributes, or raise memory_limit.";
+const UNREADABLE: &str = "Some stored spans cannot be read: the operator should check the disk.";
+const TOO_MANY_SERIES: &str =
+    "Its query has too many series: group by attributes with fewer values.";
+const FAILED: &str = "Its query failed: the operator's log has the error.";
+
 /// Evaluates the query metrics of all tenants.
 pub(crate) struct QueryEvaluator {
     tenants: Arc<Tenants>,
@@ -200,13 +209,19 @@ impl Period {
         let mut results = Vec::new();
         for counter in &aggregator.query_counters.counters {
             let (period, query, metric) = (Arc::clone(&self), counter.query.clone(), &counter.name);
-            let work = move || period.run(&query).map_err(|error| error.to_string());
+            let name = metric.clone();
+            let work = move || {
+                period
+                    .run(&name, &query)
+                    .map_err(|error| (FAILED, error.to_string()))
+            };
             match run_with_retries(scheduler, &tenant, work)
                 .await
-                .unwrap_or_else(|reason| Err(reason.to_string()))
+                .unwrap_or_else(|reason| Err((cause_of(&reason), reason.to_string())))
             {
                 Ok(series) => results.push((metric.clone(), series)),
-                Err(error) => {
+                Err((cause, error)) => {
+                    self.instance.note_failed_query(metric, cause);
                     tracing::warn!(%tenant, metric, error, "cannot evaluate a query metric; the spans of this period are missing in it");
                 }
             }
@@ -219,7 +234,7 @@ impl Period {
         tenant
     }
 
-    fn run(&self, query: &CounterQuery) -> Result<Vec<Series>, Box<dyn Error>> {
+    fn run(&self, metric: &str, query: &CounterQuery) -> Result<Vec<Series>, Box<dyn Error>> {
         // After a restart or a wait, one period has the spans of many.
         let minutes = Duration::from_nanos(self.until_ns - self.from_ns)
             .as_secs()
@@ -241,9 +256,15 @@ impl Period {
         };
         let outcome = self.evaluator.runner.run(&plan, &scope)?;
         if !outcome.unreadable.is_empty() {
-            tracing::warn!(tenant = %self.tenant, "a query metric lacks the spans of files that cannot be read");
+            self.instance.note_failed_query(metric, UNREADABLE);
+            tracing::warn!(tenant = %self.tenant, metric, "a query metric lacks the spans of files that cannot be read");
         }
-        Ok(outcome.part.finish(&plan)?.series)
+        let result = outcome.part.finish(&plan)?;
+        if let Some(error) = result.missing_series {
+            self.instance.note_failed_query(metric, TOO_MANY_SERIES);
+            tracing::warn!(tenant = %self.tenant, metric, error, "a query metric lacks series of this period");
+        }
+        Ok(result.series)
     }
 
     /// Marks the period as evaluated and counts results, or does neither and returns `false`. Cancel-safe.
@@ -272,6 +293,14 @@ impl Period {
                 }
             }
         });
+    }
+}
+
+fn cause_of(reason: &Stopped) -> &'static str {
+    match reason {
+        Stopped::TimedOut { .. } => TOO_SLOW,
+        Stopped::TooLarge { .. } | Stopped::OutOfMemory => NO_MEMORY,
+        _ => FAILED,
     }
 }
 

@@ -63,7 +63,7 @@ impl Tenants {
         // An empty list would say that all is well.
         if query.kind == Some(AttentionKind::Other) {
             return Err(Rejection::bad_request(
-                "kind must be one of node, kafka, rejected_setting, setting_warning, harmful_rule, destination, expired_token, at_limit, discards, expiring_token, near_limit",
+                "kind must be one of node, kafka, rejected_setting, setting_warning, harmful_rule, destination, expired_token, at_limit, discards, query_metric, expiring_token, near_limit",
             ));
         }
         Ok(self.attention_within(query, Duration::MAX).await)

@@ -115,6 +115,7 @@ fn heading(kind: AttentionKind) -> &'static str {
         AttentionKind::ExpiredToken => "Expired tokens in use",
         AttentionKind::AtLimit => "At a limit",
         AttentionKind::Discards => "Discarded spans",
+        AttentionKind::QueryMetric => "Failing query metrics",
         AttentionKind::ExpiringToken => "Tokens that expire soon",
         AttentionKind::NearLimit => "Near a limit",
         AttentionKind::Other => "Other",

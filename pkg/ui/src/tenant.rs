@@ -164,7 +164,7 @@ fn notices(response: &TenantResponse, limits: &[&LimitUse]) -> Markup {
         @for item in &response.attention {
             @if item.kind == AttentionKind::Destination {
                 p.notice.bad { strong { "Delivery of metrics is " (delivery.text()) ". " } bdi { (item.text) } }
-            } @else if item.kind == AttentionKind::Discards {
+            } @else if matches!(item.kind, AttentionKind::Discards | AttentionKind::QueryMetric) {
                 p.notice.wait { strong { "Some spans are not counted. " } (item.text) }
             } @else if is_near(&item.subject) {
                 p.notice { strong { "Near a limit. " } (item.text) }

@@ -115,3 +115,36 @@ async fn counter_without_labels_begins_at_zero() {
     }
     assert_eq!(value(&harness, "slow_total").await, Some(0.0));
 }
+
+#[tokio::test]
+async fn failed_period_is_in_the_status_of_the_tenant() {
+    let harness = harness(&[
+        ("names_total", "{} | count_over_time() by (name)"),
+        ("spans_total", "{} | count_over_time()"),
+    ]);
+    // One name more than a period can have series.
+    let spans = (1..=100_001_u128).map(|number| Span {
+        trace_id: number.to_be_bytes().to_vec(),
+        span_id: vec![1; 8],
+        name: number.to_string(),
+        start_time_unix_nano: NOW - SECOND,
+        end_time_unix_nano: NOW,
+        ..Span::default()
+    });
+    for spans in Vec::from_iter(spans).chunks(10_000) {
+        let request = request(&[("service.name", "shop")], spans.to_vec());
+        let push = Push {
+            tenant: TenantId::single(),
+            request: request.encode_to_vec().into(),
+            skip_metrics: false,
+        };
+        harness.push(push).unwrap();
+    }
+    for seconds in [1, 60, 90] {
+        evaluate(&harness, NOW + seconds * SECOND);
+    }
+    let overview = harness.generator.overview(&TenantId::single()).unwrap();
+    let failed = overview.failed_queries.iter();
+    let failed = Vec::from_iter(failed.map(|(name, _, age)| (name.as_str(), age.as_secs())));
+    assert_eq!(failed, [("names_total", 30)]);
+}

@@ -113,6 +113,7 @@ fn condition(item: &AttentionItem) -> (AttentionKind, &str, &str) {
         AttentionKind::AtLimit
         | AttentionKind::NearLimit
         | AttentionKind::Discards
+        | AttentionKind::QueryMetric
         | AttentionKind::ExpiredToken
         | AttentionKind::ExpiringToken => (item.kind, tenant, &item.subject),
     }

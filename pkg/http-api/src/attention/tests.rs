@@ -109,6 +109,7 @@ fn forall_tenants_the_condition_is_that_of_a_plain_model() {
                 (ServiceGraphsConfig::MAX_QUEUES_AND_DATABASES, queues),
             ],
             rate_share: rate_percent as f64 / 100.0,
+            ..Recent::default()
         };
         let distributor = Recent {
             settings: vec![
@@ -217,6 +218,21 @@ fn discards_are_listed_once_if_they_are_recent_and_need_action() {
             "{reason} {age}"
         );
     }
+}
+
+#[test]
+fn failed_query_metric_is_shown_to_its_tenant_for_five_minutes() {
+    let failed = |name: &str, age| (name.to_owned(), "Too slow.", Duration::from_secs(age));
+    let recent = Recent {
+        failed_queries: vec![failed("new_total", 299), failed("old_total", 300)],
+        ..Recent::default()
+    };
+    let mut status = TenantResponse::default();
+    status.attention = tenant_rules::items(&status, &recent);
+    crate::tenants::restrict_to_tenant(&mut status);
+    let items = Vec::from_iter(status.attention.iter().map(|it| (it.kind, &*it.text)));
+    let text = "The query metric new_total lacks spans of the last minutes. Too slow.";
+    assert_eq!(items, [(AttentionKind::QueryMetric, text)]);
 }
 
 /// Merges the summaries of two nodes, each with an item for a range of tenants.

@@ -23,7 +23,10 @@ pub(crate) fn restrict_to_tenant(status: &mut TenantResponse) {
     status.attention.retain(|item| {
         matches!(
             item.kind,
-            AttentionKind::AtLimit | AttentionKind::NearLimit | AttentionKind::Discards
+            AttentionKind::AtLimit
+                | AttentionKind::NearLimit
+                | AttentionKind::Discards
+                | AttentionKind::QueryMetric
         ) || item.kind.is_about_token()
     });
     for item in &mut status.attention {

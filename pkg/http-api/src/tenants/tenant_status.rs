@@ -96,6 +96,7 @@ impl Tenants {
         if let Some(overview) = overview {
             recent.reasons.extend(&overview.discard_ages);
             recent.settings.extend(&overview.node_limit_ages);
+            recent.failed_queries.clone_from(&overview.failed_queries);
             if !overview.is_helper {
                 recent.overflow_age = overview.overflow_age;
                 recent.rate_share = self.rate_share(tenant, overview.rate);

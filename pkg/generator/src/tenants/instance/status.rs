@@ -51,6 +51,8 @@ pub struct TenantOverview {
     pub overflow_age: Option<Duration>,
     /// Limits on the nodes of the service graph, each with the time since it last had an effect.
     pub node_limit_ages: Vec<(&'static str, Duration)>,
+    /// Query metrics that lack spans, each with the cause of its last failure and the time since then.
+    pub failed_queries: Vec<(String, &'static str, Duration)>,
     /// The end of the last collection, in milliseconds since the Unix epoch.
     pub collected_ms: Option<i64>,
 }
@@ -74,6 +76,8 @@ pub(super) struct Status {
     pub(super) filters: FilterWatch,
     rates: Rates,
     losses: Mutex<Losses>,
+    /// Query metrics, each with the cause of its last failure and its time in milliseconds since the Unix epoch.
+    failed_queries: Mutex<Vec<(String, &'static str, i64)>>,
     /// The end of the last collection, in milliseconds since the Unix epoch. 0 before the first one.
     collected_ms: AtomicI64,
     /// The last arrival of a span outside the slack, and of one without a time, in milliseconds since
@@ -112,6 +116,7 @@ impl TenantOverview {
             node_limit_ages: aggregator
                 .edges
                 .reached_limits(instance.corrected_tenant_time().ms()),
+            failed_queries: instance.status.failed_queries(now_ms),
             collected_ms: (collected_ms > 0).then_some(collected_ms),
         }
     }
@@ -131,12 +136,25 @@ impl TenantLoad {
     }
 }
 
+impl Instance {
+    /// Records that a query metric lacks spans of a period. The tenant sees `cause`.
+    pub(crate) fn note_failed_query(&self, metric: &str, cause: &'static str) {
+        let (config, mut failed) = (self.config(), self.status.failed_queries.lock());
+        // Without the metrics of earlier settings, the list is bounded.
+        failed.retain(|(name, ..)| {
+            name != metric && config.queries.iter().any(|it| it.name == *name)
+        });
+        failed.push((metric.to_owned(), cause, self.clock.unix_millis()));
+    }
+}
+
 impl Status {
     pub(super) fn new(now_ms: i64) -> Self {
         Self {
             filters: FilterWatch::default(),
             rates: Rates::new(now_ms),
             losses: Mutex::default(),
+            failed_queries: Mutex::default(),
             collected_ms: AtomicI64::new(0),
             late_ms: AtomicI64::new(0),
             without_time_ms: AtomicI64::new(0),
@@ -180,6 +198,14 @@ impl Status {
             spans_overflowed = metrics.registry.spans_overflowed.get(),
             "collected the series of a tenant"
         );
+    }
+
+    fn failed_queries(&self, now_ms: i64) -> Vec<(String, &'static str, Duration)> {
+        let failed = self.failed_queries.lock().clone().into_iter();
+        let age = |at_ms| Duration::from_millis(now_ms.abs_diff(at_ms));
+        failed
+            .map(|(metric, cause, at_ms)| (metric, cause, age(at_ms)))
+            .collect()
     }
 
     fn updated_losses(
