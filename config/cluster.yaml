@@ -1,13 +1,14 @@
 # One file for all nodes of a cluster. Distributors receive spans, generators turn them into metrics.
 # --target selects the role; environment variables have what differs between nodes:
 #
-#     export SPANMILL_JOIN=10.0.0.4,10.0.0.5,10.0.0.6
+#     export SPANMILL_INSTALLATION=production  SPANMILL_JOIN=10.0.0.4,10.0.0.5,10.0.0.6
 #     export SPANMILL_GOSSIP_KEY=...  SPANMILL_CLUSTER_SEED=...  SPANMILL_NODE_TOKEN=...
 #     SPANMILL_ADDRESS=10.0.0.5 spanmill --target=generator \
 #         --config.file=cluster.yaml --config.expand-env
 #
 # | Variable              | The same on all nodes                                          |
 # |-----------------------|----------------------------------------------------------------|
+# | SPANMILL_INSTALLATION | a name that no other cluster has; choose it once, and keep it  |
 # | SPANMILL_JOIN         | names or addresses of some nodes, separated by commas          |
 # | SPANMILL_GOSSIP_KEY   | encrypts gossip: openssl rand -base64 32                       |
 # | SPANMILL_CLUSTER_SEED | key for hashing trace ids: openssl rand -hex 32                |
@@ -65,6 +66,7 @@ memberlist:
   # Clusters with different labels never mix.
   cluster_label: spanmill
   # Nodes with the same name reunite, even if those with empty disks have started first.
+  # SPANMILL_INSTALLATION overrides this key. Set one of them.
   # installation: production
   # The first key encrypts, all decrypt. To change the key, restart all nodes with [old, new], then with
   # [new, old], then with [new].

@@ -47,6 +47,7 @@ memberlist:
   bind_addr: ['${SPANMILL_ADDRESS}']
   join_members: ['${SPANMILL_JOIN}']
   cluster_label: spanmill
+  installation: local
   secret_keys: ['${SPANMILL_GOSSIP_KEY}']
 
 node_authentication:

@@ -111,3 +111,37 @@ fn filters_are_reported_until_a_span_passes_on_any_generator() -> anyhow::Result
         Ok(())
     })
 }
+
+#[test]
+fn missing_installation_is_listed_once_until_every_node_has_one() -> anyhow::Result<()> {
+    Network::run(async |mut network| {
+        let [g1, g2] = network.add_hosts(["g1", "g2"])?;
+        let config = ClusterConfig::seeded_by(&[&g1, &g2]);
+        let mut nodes = [
+            Node::start(g1, Target::Generator, &config).await?,
+            Node::start(g2, Target::Generator, &config).await?,
+        ];
+        let named = config.with("memberlist: {installation: shop}")?;
+        for (next, want) in [1, 1, 0].into_iter().enumerate() {
+            eventually("the warnings", async || {
+                let url = nodes[0].admin("/api/v1/attention?kind=setting_warning");
+                let list = text_of(client().get(url)).await?;
+                let warnings = list.matches("memberlist.installation is not set").count();
+                ensure!(
+                    warnings == want && list.contains(r#""missing":[]"#),
+                    "{list}"
+                );
+                Ok(())
+            })
+            .await?;
+            if let Some(node) = nodes.get_mut(next) {
+                node.set_config(&named)?;
+                node.restart().await?;
+            }
+        }
+        for node in &mut nodes {
+            node.kill().await?;
+        }
+        Ok(())
+    })
+}

@@ -114,6 +114,9 @@ impl Tenants {
             summary.extend(status.attention);
         }
         summary.extend(self.token_items(None));
+        if cluster.is_some_and(|cluster| !cluster.ring.has_installation()) {
+            summary.extend([node_rules::missing_installation(node)]);
+        }
         summary.extend(node_rules::disk(node, unwritten_samples));
         summary.extend(
             self.local_kafka_status()

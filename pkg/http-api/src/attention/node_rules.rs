@@ -46,6 +46,18 @@ pub(super) fn disk(node: &str, unwritten_samples: u64) -> Option<AttentionItem> 
     (unwritten_samples > 0).then(|| item(text, 1.0))
 }
 
+/// Returns the item for a node of a cluster without `memberlist.installation`. The text does not name the node, so
+/// that the items of all nodes merge.
+pub(super) fn missing_installation(node: &str) -> AttentionItem {
+    let text = "memberlist.installation is not set, so this cluster can split in two for good after a full stop. \
+                Choose one name for all nodes, set it there or in SPANMILL_INSTALLATION, and restart one node at a time.";
+    AttentionItem {
+        kind: AttentionKind::SettingWarning,
+        subject: node.to_owned(),
+        ..item(text.to_owned(), 1.0)
+    }
+}
+
 /// Returns an item if the store lacks changes of these tenants.
 pub(super) fn reverted_store(tenants: &[TenantId]) -> Option<AttentionItem> {
     let names = Vec::from_iter(tenants.iter().take(NAMED_TENANTS).map(TenantId::as_str));
