@@ -15,7 +15,9 @@ use proto::otlp::common::{AnyValue, KeyValue, any_value::Value};
 use proto::otlp::resource::Resource;
 use proto::otlp::trace::{self as encoded, ResourceSpans, ScopeSpans, Status};
 use strum::VariantArray as _;
-use tenant_config::{Processor, TenantConfig};
+use tenant_config::{
+    FilterPolicy, MatchType, PolicyAttribute, PolicyMatch, PolicyValue, Processor, TenantConfig,
+};
 
 use self::specification::{Edges, Kind, Parent, QUEUE, Span, Trace};
 use super::names::node_names::Naming;
@@ -126,6 +128,20 @@ fn processors(has_queue_nodes: bool) -> Processors {
         ..TenantConfig::default()
     };
     config.service_graphs.enable_messaging_system_nodes = has_queue_nodes;
+    with_filter(config)
+}
+
+fn with_filter(mut config: TenantConfig) -> Processors {
+    config.service_graphs.filter_policies = vec![FilterPolicy {
+        exclude: Some(PolicyMatch {
+            match_type: MatchType::Strict,
+            attributes: vec![PolicyAttribute {
+                key: "span.component".to_owned(),
+                value: PolicyValue::Text("proxy".to_owned()),
+            }],
+        }),
+        ..FilterPolicy::default()
+    }];
     Processors::new(&config)
 }
 
@@ -150,6 +166,7 @@ fn encode(trace: &Trace, at: usize, uses_links: bool) -> ResourceSpans {
     let status = if span.is_failed { "503" } else { "200" };
     let status = (span.has_status).then(|| attribute("http.response.status_code", status));
     let host = span.host.map(|host| attribute("server.address", host));
+    let proxy = span.is_filtered.then(|| attribute("component", "proxy"));
     let id = |at: usize| vec![at as u8 + 1; 8];
     let mut encoded = encoded::Span {
         trace_id: vec![1; 16],
@@ -160,7 +177,10 @@ fn encode(trace: &Trace, at: usize, uses_links: bool) -> ResourceSpans {
             Parent::At(parent) => id(parent),
         },
         kind,
-        attributes: [of_kind, status, host].into_iter().flatten().collect(),
+        attributes: [of_kind, status, host, proxy]
+            .into_iter()
+            .flatten()
+            .collect(),
         start_time_unix_nano: (START_MS as u64 - 50) * 1_000_000,
         end_time_unix_nano: START_MS as u64 * 1_000_000,
         status: span.is_failed.then(|| Status {
@@ -203,7 +223,10 @@ fn needs_one_request(trace: &Trace) -> bool {
         let stands_for_query = |(distance, it): (usize, &usize)| {
             let orm = trace.0[*it];
             [orm.kind, span.kind] == [Kind::Query; 2]
-                && (distance > 0 || orm.is_failed || orm.target() != span.target())
+                && (distance > 0
+                    || orm.is_failed
+                    || span.is_filtered
+                    || orm.target() != span.target())
         };
         // A span that has counted, or has given way to a nested one, can expire before a later span finds it through
         // internal spans.
@@ -264,6 +287,7 @@ fn traces() -> impl Strategy<Value = Trace> {
                 host: host.filter(|_| matches!(kind, Client | Query)),
                 is_failed: flags[0],
                 has_status: flags[1] && matches!(kind, Client | Server),
+                is_filtered: false,
             });
         }
         // Otherwise the store would learn that a host leads to a service with another name.
@@ -352,6 +376,31 @@ proptest! {
     }
 
     #[test]
+    fn forall_traces_and_filters_the_store_has_the_specified_edges_and_no_new_ones(
+        whole in traces(),
+        excluded in prop::collection::vec(prop::bool::weighted(0.3), MAX_SPANS),
+        delivery in deliveries(),
+        uses_links: bool,
+        restored_second in 0..2 * MAX_SPANS,
+    ) {
+        let spans = whole.0.iter().zip(excluded);
+        let trace = Trace(spans.map(|(span, is_filtered)| Span { is_filtered, ..*span }).collect());
+        let of = |processors, trace| {
+            deliver(processors, trace, delivery.clone(), uses_links, restored_second)
+        };
+        let (edges, with_queues) = (of(&DEFAULTS, &trace), of(&QUEUE_NODES, &trace));
+        if !has_mixed_call(&trace) {
+            prop_assert_eq!(&edges, &trace.edges());
+            for (filtered, all) in [(edges, whole.edges()), (with_queues, of(&QUEUE_NODES, &whole))] {
+                for (edge, [calls, failures]) in filtered {
+                    let most = all.get(&edge).copied().unwrap_or_default();
+                    prop_assert!(calls <= most[0] && failures <= most[1], "{edge:?} {all:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
     fn forall_traces_the_edges_with_queue_nodes_do_not_depend_on_the_delivery(
         trace in traces(),
         delivery in deliveries(),
@@ -382,6 +431,7 @@ fn recorded_edges_have_the_names_of_their_series() {
         host: Some(host),
         is_failed: false,
         has_status: false,
+        is_filtered: false,
     })));
     run.send(vec![encode(&trace, 0, false), encode(&trace, 1, false)]);
     let namings = run
@@ -394,6 +444,55 @@ fn recorded_edges_have_the_names_of_their_series() {
             other => panic!("{other:?}"),
         });
     assert_eq!(namings.collect::<Vec<_>>(), [Naming::Own, Naming::Server]);
+}
+
+fn plain_span(service: &'static str, kind: Kind, parent: Parent, is_filtered: bool) -> Span {
+    Span {
+        service,
+        kind,
+        parent,
+        host: None,
+        is_failed: false,
+        has_status: false,
+        is_filtered,
+    }
+}
+
+#[test]
+fn call_through_excluded_proxies_makes_no_edge() {
+    let trace = Trace(vec![
+        plain_span("cart", Kind::Client, Parent::None, false),
+        plain_span("cart.shop", Kind::Client, Parent::At(0), true),
+        plain_span("stock.shop", Kind::Server, Parent::At(1), true),
+        plain_span("stock", Kind::Server, Parent::At(2), false),
+    ]);
+    let delivery = (0..MAX_SPANS).rev().map(|at| (at, Then::Send)).collect();
+    assert_eq!(
+        deliver(&DEFAULTS, &trace, delivery, false, usize::MAX),
+        Edges::new()
+    );
+}
+
+#[test]
+fn excluded_call_takes_no_external_node_and_hides_its_late_server() {
+    let mut config = TenantConfig {
+        processors: [Processor::ServiceGraphs].into(),
+        ..TenantConfig::default()
+    };
+    config.service_graphs.max_external_nodes = 1;
+    let mut run = Run::new(Box::leak(Box::new(with_filter(config))));
+    let call = |host, is_filtered| Span {
+        host: Some(host),
+        ..plain_span("a", Kind::Client, Parent::None, is_filtered)
+    };
+    let server = plain_span("b", Kind::Server, Parent::At(0), false);
+    let trace = Trace(vec![call("b", true), server, call("c", false)]);
+    for (at, _) in trace.spans() {
+        run.send(vec![encode(&trace, at, false)]);
+        run.pass(20_000);
+    }
+    run.pass(LATE_MS);
+    assert_eq!((run.edges, run.settled), (trace.edges(), 3));
 }
 
 /// Random traces seldom have these shapes. Their spans are listed in the order of arrival, with their parents' places.
@@ -436,6 +535,7 @@ fn spans_that_expire_at_different_times_have_the_specified_edges() {
             host,
             is_failed: false,
             has_status: false,
+            is_filtered: false,
         });
         let trace = Trace(spans.collect());
         let delivery = (0..MAX_SPANS).map(|at| (at, Then::Send)).collect();

@@ -1,7 +1,6 @@
 //! Collects the results of matching spans: complete edges, and spans that are part of none.
 
 use registry::{MAX_METRICS, Update};
-use telemetry::Expected as _;
 
 use super::edge::{Connection, Edge, EdgeLabels};
 use super::outcome_recorder::{MatchEvent, MatchedSpan};
@@ -61,8 +60,20 @@ impl EdgeUpdates {
         (self.updates, self.labels) = edges.filter(|(update, _)| update.spans > 0).unzip();
     }
 
+    /// Discards a filtered span on its arrival. It is still matched, but the ledger is done with it.
+    pub(crate) fn reject(&mut self, half: &HalfEdge) {
+        self.record_discard(half, DiscardReason::ServiceGraphsFiltered);
+    }
+
     #[inline]
     pub(crate) fn discard(&mut self, half: &HalfEdge, reason: DiscardReason) {
+        if !half.is_filtered {
+            self.record_discard(half, reason);
+        }
+    }
+
+    #[inline]
+    fn record_discard(&mut self, half: &HalfEdge, reason: DiscardReason) {
         self.discarded.add(reason, half.spans());
         if let Some(events) = &mut self.events {
             let span = MatchedSpan::of(half);
@@ -113,7 +124,10 @@ impl EdgeUpdates {
         }
         if !is_first || server.response == HttpClass::Redirect {
             self.redirected.push(client.call());
-        } else if client_labels.take_lesson(server_labels.service) {
+        } else if client_labels.take_lesson(server_labels.service)
+            // Filtered spans from version 0.2.0 have no service.
+            && !server_labels.name().is_empty()
+        {
             self.lessons.push(Lesson {
                 call: client.call(),
                 client: SharedLabels::clone(client_labels),
@@ -149,10 +163,11 @@ impl EdgeUpdates {
             last: server,
         };
         let labels = EdgeLabels::new(edge.connection, Some(client_labels), Some(server_labels));
-        self.complete(edge, labels, rules);
-        let values = self.updates.last_mut().map(|update| &mut update.values);
+        let values = self
+            .complete(edge, labels, rules)
+            .map(|update| &mut update.values);
         // The call and the client's duration have counted already. NaN leaves a metric unchanged.
-        if let Some([calls, failed, _, client_seconds, ..]) = values.expected() {
+        if let Some([calls, failed, _, client_seconds, ..]) = values {
             (*calls, *client_seconds) = (0.0, f64::NAN);
             if client.is_failed {
                 *failed = f64::NAN;
@@ -164,7 +179,7 @@ impl EdgeUpdates {
     pub(crate) fn add_failure(&mut self, edge: Edge<'_>, labels: EdgeLabels, rules: &EdgeRules) {
         // With Tempo's rules, further spans of a call have no effect. With the label `failed`, the call would have to
         // move to another series.
-        if !rules.count_unpaired || rules.has_failed_label {
+        if !rules.count_unpaired || rules.has_failed_label || is_filtered(edge) {
             return;
         }
         let mut update = edge.update(&labels, rules.settings_key, rules.observed);
@@ -176,8 +191,20 @@ impl EdgeUpdates {
         self.labels.push(labels);
     }
 
+    /// Counts an edge, and returns its update. If one of its spans is filtered, the other one is discarded instead.
     #[inline]
-    pub(crate) fn complete(&mut self, edge: Edge<'_>, mut labels: EdgeLabels, rules: &EdgeRules) {
+    pub(crate) fn complete(
+        &mut self,
+        edge: Edge<'_>,
+        mut labels: EdgeLabels,
+        rules: &EdgeRules,
+    ) -> Option<&mut Update> {
+        if is_filtered(edge) {
+            for half in edge.client.into_iter().chain(edge.server) {
+                self.discard(half, DiscardReason::ServiceGraphsFiltered);
+            }
+            return None;
+        }
         labels.is_failed = rules
             .has_failed_label
             .then(|| edge.is_failed(rules.observed));
@@ -191,6 +218,7 @@ impl EdgeUpdates {
         }
         self.updates.push(update);
         self.labels.push(labels);
+        self.updates.last_mut()
     }
 
     /// Completes the edges of expired spans in the order of their arrival, which decides about
@@ -208,8 +236,7 @@ impl EdgeUpdates {
                 labels.client = Some(SharedLabels::clone(client_labels));
             }
             labels.server = labels.server.or(ended.node);
-            self.complete(edge, labels, rules);
-            if let Some(update) = self.updates.last_mut().expected() {
+            if let Some(update) = self.complete(edge, labels, rules) {
                 update.order = place as u32;
             }
         }
@@ -224,7 +251,7 @@ impl EdgeUpdates {
         place: usize,
         rules: &EdgeRules,
     ) {
-        if !rules.count_lost || half.is_already_counted {
+        if !rules.count_lost || half.is_already_counted || half.is_filtered {
             return;
         }
         let connection = if half.is_messaging {
@@ -245,4 +272,9 @@ impl EdgeUpdates {
         self.lost.push(update);
         self.lost_labels.push(labels);
     }
+}
+
+#[inline]
+fn is_filtered(edge: Edge<'_>) -> bool {
+    edge.client.is_some_and(|it| it.is_filtered) || edge.server.is_some_and(|it| it.is_filtered)
 }

@@ -6,10 +6,13 @@
 //!
 //! A result must not depend on the order of arrival, and a call that has counted cannot be taken back. So each rule
 //! that discards a span has to stay true whichever spans follow. `tests/specification.rs` has the expected results.
+//!
+//! Filtered spans are matched like all others, and their edges are dropped: docs/internals/adr/0087-filter-after-pairing.md.
 
 // Long file: it has every cause of a change of phase, and the rules depend on each other.
 
 use hashbrown::HashSet;
+use telemetry::Expected as _;
 
 use super::edge::{Connection, Edge, EdgeLabels, connection};
 use super::edge_updates::{EdgeUpdates, ExpiredEdge};
@@ -182,6 +185,9 @@ impl Matcher<'_> {
     /// Adds a half-edge, and completes the edges that it is part of.
     #[inline]
     pub(crate) fn offer(&mut self, mut half: HalfEdge, trace: Trace, labels: HalfLabels) {
+        if half.is_filtered {
+            self.edges.reject(&half);
+        }
         let labels = match labels {
             HalfLabels::Unneeded => None,
             HalfLabels::Known(labels) => Some(labels),
@@ -193,9 +199,8 @@ impl Matcher<'_> {
         }
         match (half.role, labels) {
             (Role::Client, Some(labels)) => self.add_client(half, trace, labels),
-            (Role::Client, None) => self.add_filtered_client(&half, trace),
             (Role::Server, Some(labels)) => self.add_server(half, trace, labels),
-            (Role::Server, None) => self.add_filtered_server(half, trace),
+            (Role::Client | Role::Server, None) => telemetry::broken_invariant(),
             (Role::Internal, labels) => self.add_internal_span(&half, trace, labels),
         }
     }
@@ -268,44 +273,13 @@ impl Matcher<'_> {
         self.wait(server, trace, Indexes::new(is_parent, true));
     }
 
-    fn add_filtered_server(&mut self, mut half: HalfEdge, trace: Trace) {
-        if half.shares_id {
-            // Only the id leads to the caller, which even a root has.
-            (half.parent_span_id, half.is_root) = (half.span_id, false);
-        }
-        self.edges
-            .discard(&half, DiscardReason::ServiceGraphsFiltered);
-        let client = self.find_client_with_same_id(&half, trace);
-        let client = client.or_else(|| self.find_parent_client(&half, trace, None));
-        let Some(position) = client else {
-            if !half.is_root {
-                // The span waits without labels, so that its client span is discarded and does not count as
-                // unpaired.
-                let server = PendingSpan::new(&half, None, self.now_ms);
-                self.wait(server, trace, Indexes::CALLEES);
-            }
-            return;
-        };
-        if let Some(client) = self.shard.get(position)
-            && client.spans() > 0
-            && !self.is_query(client.is(Fact::Database))
-        {
-            let client = client.half();
-            self.edges
-                .discard(&client, DiscardReason::ServiceGraphsFiltered);
-            self.shard.advance(position, Transition::Settle);
-        }
-    }
-
     /// Matches a server span with the client span at a position.
     fn match_server(&mut self, position: u32, half: HalfEdge, trace: Trace, labels: SharedLabels) {
         let Some(client) = self.shard.get(position) else {
             return;
         };
-        let Some(client_labels) = client.labels.clone() else {
-            return self
-                .edges
-                .discard(&half, DiscardReason::ServiceGraphsFiltered);
+        let Some(client_labels) = client.labels.clone().expected() else {
+            return;
         };
         if self.is_query(client.is(Fact::Database)) {
             self.keep_server_as_parent(&half, trace, &labels);
@@ -318,7 +292,7 @@ impl Matcher<'_> {
         // Read before the call is recorded and the client is settled, after which the client looks counted. It can have the later
         // arrival if the server span came from another generator or from Kafka.
         let (caller, is_client_last) = (client.half(), client.since_ms() > self.now_ms);
-        let is_first = client.called() == 0;
+        let is_first = is_first_callee(client.called(), &labels);
         let sides = [(&caller, &client_labels), (&half, &labels)];
         if !self.record_call(position, trace, connection(&caller, &half), sides) {
             // Another span of the service was matched already. This one waits in case the trace is
@@ -420,7 +394,6 @@ impl Matcher<'_> {
             && self.rules.count_unpaired
             && pending.role() == Role::Server
             && !pending.is(Fact::Messaging)
-            && !pending.is_filtered()
         {
             // Some clients send one `traceparent` with all their requests.
             let position = self.shard.insert(pending, trace, Indexes::NONE);
@@ -542,30 +515,18 @@ impl Matcher<'_> {
 
     #[inline]
     fn match_waiting_servers(&mut self, client: &mut NewClient, trace: Trace) {
-        let (mut may_have_more, mut is_rejected) = (true, false);
+        let mut may_have_more = true;
         while may_have_more
-            && let Some(found) = self.find_waiting_server(
-                &client.half,
-                trace,
-                Some(&client.labels),
-                &mut client.shares_id,
-            )
+            && let Some(found) =
+                self.find_waiting_server(&client.half, trace, &client.labels, &mut client.shares_id)
             && let Some(server) = self.take_server(found.position, trace)
         {
             may_have_more = found.may_have_more;
-            is_rejected |= server.labels.is_none();
             self.pair_with_server(client, server, trace);
-        }
-        // A filtered server discards the client only after the loop, because another server may still make an edge
-        // with it. A query counts whatever happens to the database's own span.
-        if is_rejected && !client.is_settled && !self.is_query(client.half.is_database) {
-            self.edges
-                .discard(&client.half, DiscardReason::ServiceGraphsFiltered);
-            client.settle();
         }
     }
 
-    /// Completes the edge to a server span, unless that is filtered or its service was called already.
+    /// Completes the edge to a server span, unless its service was called already.
     #[inline]
     fn pair_with_server(&mut self, client: &mut NewClient, server: PendingSpan, trace: Trace) {
         let (callee, came_ms) = (server.half(), server.since_ms());
@@ -577,7 +538,7 @@ impl Matcher<'_> {
             self.edges.confirm_id_sharing(&client.labels);
             self.edges.confirm_id_sharing(&labels);
         }
-        let is_first = client.called.first == 0;
+        let is_first = is_first_callee(client.called.first, &labels);
         let sides = [(&client.half, &client.labels), (&callee, &labels)];
         let connection = connection(&client.half, &callee);
         if self.is_query(client.half.is_database)
@@ -643,26 +604,6 @@ impl Matcher<'_> {
         }
     }
 
-    /// Adds a client span that a filter policy has rejected, and discards its server spans.
-    fn add_filtered_client(&mut self, half: &HalfEdge, trace: Trace) {
-        self.replace_client(half, trace);
-        self.edges
-            .discard(half, DiscardReason::ServiceGraphsFiltered);
-        let mut has_met = false;
-        while let Some(found) = self.find_waiting_server(half, trace, None, &mut false)
-            && let Some(server) = self.take_server(found.position, trace)
-        {
-            let reason = DiscardReason::ServiceGraphsFiltered;
-            self.edges.discard(&server.half(), reason);
-            has_met = true;
-        }
-        let client = PendingSpan::new(half, None, self.now_ms);
-        match has_met {
-            true => self.keep(client, trace, Indexes::CALLERS),
-            false => self.wait(client, trace, Indexes::CALLERS),
-        };
-    }
-
     /// Removes the client span with the same id as a new one, which replaces it.
     fn replace_client(&mut self, half: &HalfEdge, trace: Trace) {
         let known = self.shard.find_caller(trace, half.span_id, is_client);
@@ -708,7 +649,7 @@ impl Matcher<'_> {
         &self,
         half: &HalfEdge,
         trace: Trace,
-        labels: Option<&SharedLabels>,
+        labels: &SharedLabels,
         shares_id: &mut bool,
     ) -> Option<WaitingServer> {
         let has_same_id = |server: &PendingSpan| server.span_id == half.span_id;
@@ -730,7 +671,7 @@ impl Matcher<'_> {
                 count += 1;
                 if has_same_id(server) {
                     same.get_or_insert(position);
-                } else if !share_ids(labels, server.labels.as_ref()) {
+                } else if !share_ids(Some(labels), server.labels.as_ref()) {
                     first.get_or_insert(position);
                 }
             }
@@ -775,6 +716,13 @@ impl Matcher<'_> {
         connection: Connection,
         [(caller, caller_labels), (callee, labels)]: [Side<'_>; 2],
     ) -> bool {
+        if caller.is_filtered || callee.is_filtered {
+            // This edge is dropped. The caller is paired, but another span of the service can still count.
+            if called.first == 0 {
+                called.first = filtered_callee(labels);
+            }
+            return true;
+        }
         let observed = self.rules.observed;
         let edge = |connection| Edge {
             connection,
@@ -1071,7 +1019,9 @@ impl Matcher<'_> {
             Rank::Query => below == Some(Rank::Query),
         };
         // An ORM's span that came first has counted, although its queries should. It stands for one of them.
-        let has_counted = |orm: &u32| self.shard.get(*orm).is_some_and(|it| it.phase().is_alone());
+        let has_counted = |orm: &u32| {
+            (self.shard.get(*orm)).is_some_and(|it| it.phase().is_alone() && !it.is_filtered())
+        };
         let counted_orm = above
             .query
             .filter(|orm| rank == Rank::Query && !gives_way && has_counted(orm));
@@ -1282,20 +1232,14 @@ impl Matcher<'_> {
             return;
         };
         let half = server.half();
-        match server.labels {
-            Some(labels) => {
-                self.edges.question_id_sharing(&labels);
-                self.match_server(client, half, trace, labels);
-            }
-            None => {
-                let reason = DiscardReason::ServiceGraphsFiltered;
-                self.edges.discard(&half, reason);
-            }
+        if let Some(labels) = server.labels.expected() {
+            self.edges.question_id_sharing(&labels);
+            self.match_server(client, half, trace, labels);
         }
     }
 
     fn end(&mut self, pending: PendingSpan) {
-        if pending.is_filtered() || !pending.phase().is_open() {
+        if !pending.phase().is_open() {
             return;
         }
         let half = pending.half();
@@ -1464,7 +1408,7 @@ impl Matcher<'_> {
         };
         let is_decided = caller.role() == Role::Client
             && (caller.phase().is_alone() || self.is_query(caller.is(Fact::Database)));
-        let is_first = caller.role() != Role::Client || caller.called() == 0;
+        let is_first = caller.role() != Role::Client || is_first_callee(caller.called(), &labels);
         let (mut caller, mut callee) = (caller.half(), callee.half());
         // A client span is counted with the call that it makes, and a server span with the call
         // that it receives.
@@ -1522,7 +1466,7 @@ impl Matcher<'_> {
             return false;
         };
         let is_producer = span.role() == Role::Client && span.is(Fact::Messaging);
-        if is_producer && !span.phase().is_open() && !span.is_filtered() {
+        if is_producer && !span.phase().is_open() {
             // Its first or a further consumer may be slow.
             let keep = match span.called() {
                 0 if !span.has_queue() => return false,
@@ -1532,7 +1476,7 @@ impl Matcher<'_> {
             self.shard.keep_late(position, trace, keep);
             return true;
         }
-        if span.is_filtered() || span.phase() != Phase::Waiting {
+        if span.phase() != Phase::Waiting {
             return false;
         }
         if span.is(Fact::Messaging)
@@ -1574,6 +1518,10 @@ impl Matcher<'_> {
             let node = self.rules.unknown_node.clone()?;
             (Connection::VirtualServer, Some(node))
         } else if name == labels.get(PEER) {
+            (Connection::VirtualServer, None)
+        } else if span.is_filtered() {
+            // Excluded calls must not take the places of external nodes. Nested spans need their labels to find each other.
+            is_beyond_limit = !span.has(Mark::Nested);
             (Connection::VirtualServer, None)
         } else {
             let (nodes, bound) = (&mut known.external_nodes, self.rules.external_nodes);
@@ -1759,6 +1707,7 @@ impl Matcher<'_> {
         self.shard.find_callee(trace, span.parent_span_id, |other| {
             other.is_counted_server()
                 && other.service() == span.service()
+                && other.is_filtered() == span.is_filtered()
                 && other.is(Fact::Messaging) == span.is(Fact::Messaging)
         })
     }
@@ -1768,6 +1717,17 @@ impl Matcher<'_> {
 fn share_ids(client: Option<&SharedLabels>, server: Option<&SharedLabels>) -> bool {
     let shares_ids = |labels: Option<&SharedLabels>| labels.is_some_and(|l| l.shares_ids());
     shares_ids(server) && shares_ids(client)
+}
+
+/// Returns the number that stands for a called service if the call was filtered. Like a service's hash, it is never 0.
+fn filtered_callee(labels: &SharedLabels) -> u32 {
+    labels.service ^ 2
+}
+
+/// Returns whether a span has called no other service before the one with these labels.
+#[inline]
+fn is_first_callee(called: u32, labels: &SharedLabels) -> bool {
+    called == 0 || called == labels.service || called == filtered_callee(labels)
 }
 
 fn is_client(known: &PendingSpan) -> bool {

@@ -82,7 +82,7 @@ pub(crate) struct HalfEdge {
     pub(crate) is_failed: bool,
     /// Whether the trace is stored, so that it can be an exemplar.
     pub(crate) is_sampled: bool,
-    /// Whether a filter policy rejected the span. Its counterpart is then discarded, too.
+    /// Whether a filter policy rejected the span. It is matched like others, but its edges do not count.
     pub(crate) is_filtered: bool,
     /// The key of the span's labels in the label cache: a hash of their raw values.
     pub(crate) labels: LaneKey,
@@ -102,10 +102,9 @@ impl HalfEdge {
         u64::from(!self.is_already_counted)
     }
 
-    /// Returns whether the span contributes labels to edges. Filtered spans do not, and neither do
-    /// those that only connect others.
+    /// Returns whether the span contributes labels to edges. Those that only connect others do not.
     pub(crate) fn needs_labels(&self) -> bool {
-        !self.is_filtered && (self.role != Role::Internal || self.labels != LaneKey::default())
+        self.role != Role::Internal || self.labels != LaneKey::default()
     }
 
     /// Returns a number that identifies the call of a client span.

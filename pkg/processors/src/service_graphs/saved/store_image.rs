@@ -3,7 +3,7 @@
 //! Unlike a [snapshot of half-edges](super::half_edge_snapshot), it has counted spans and all flags, and its spans
 //! are not matched again. So the restored store pairs the following spans as the original would have.
 
-use encoding::{Fields, put_bytes, put_varint};
+use encoding::{Fields, put_bytes};
 use hashbrown::HashMap;
 use model::LabelSet;
 use registry::{KeyHasher, RestoreError};
@@ -140,11 +140,8 @@ impl EdgeStore {
                 }),
                 LABELS => labels.push(Some(self.read_labels(&mut fields, rules)?)),
                 kind @ (SPAN | PARENT) => {
-                    let labels = labels.get(fields.index()?).cloned();
-                    let labels =
-                        labels.ok_or(RestoreError::damaged("a span has unknown labels"))?;
                     spans.push((
-                        PendingSpan::decode(&mut fields, labels, now_ms)?,
+                        PendingSpan::decode(&mut fields, &labels, now_ms)?,
                         kind == PARENT,
                     ));
                 }
@@ -208,8 +205,7 @@ impl ImageWriter {
                 .as_ref()
                 .map_or(0, |labels| self.number_of(labels));
             self.out.push(kind);
-            put_varint(&mut self.out, labels);
-            span.encode(&mut self.out, self.now_ms);
+            span.encode(&mut self.out, labels, self.now_ms);
             self.room -= 1;
         }
     }

@@ -55,7 +55,7 @@ struct CacheEntry {
 /// The labels of a half-edge.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum HalfLabels {
-    /// It needs no labels: it only connects other spans, or is filtered.
+    /// It needs no labels: it only connects other spans.
     #[default]
     Unneeded,
     /// Its labels.

@@ -18,7 +18,7 @@ use encoding::{Fields, put_number, put_signed, put_varint};
 use registry::{KeyHasher, RestoreError};
 use telemetry::broken_invariant;
 
-use super::side_labels::SharedLabels;
+use super::side_labels::{SharedLabels, SideLabels};
 use super::span_arena::SpanList;
 use crate::service_graphs::pair::edge::Connection;
 use crate::service_graphs::read::half_edge::{HalfEdge, Role, TraceHash};
@@ -53,6 +53,11 @@ mod saved {
     pub(super) const CONNECTION_SHIFT: u32 = 26;
     pub(super) const ROLE_SHIFT: u32 = 28;
     pub(super) const RESPONSE_SHIFT: u32 = 30;
+    /// The bits of the phases that 0.2.0 rejects for a filtered span.
+    pub(super) const LATER_PHASES: u32 = LATE | UNLIKELY | ALONE;
+    /// How far these bits and the number of the labels are shifted in the place of a filtered span.
+    pub(super) const FILTERED_PHASE_SHIFT: u32 = 4;
+    pub(super) const FILTERED_LABELS_SHIFT: u32 = 23;
     pub(super) const MARKS: [(Mark, u32); 8] = [
         (Mark::InCallers, 1 << 9),
         (Mark::InCallees, 1 << 10),
@@ -159,8 +164,7 @@ pub(crate) struct Indexes {
     pub(crate) as_callee: bool,
 }
 
-/// A span in the edge store. It waits for a counterpart, is kept for more of them, connects other
-/// spans, or was filtered and causes its counterpart to be discarded.
+/// A span in the edge store. It waits for a counterpart, is kept for more of them, or connects other spans.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingSpan {
     pub(crate) trace_id: [u8; 16],
@@ -387,13 +391,13 @@ impl PendingSpan {
         match self.phase {
             Phase::Waiting | Phase::Redundant | Phase::Settled => true,
             Phase::Repeated | Phase::CallRecord => role == Role::Server && !self.is_filtered(),
-            Phase::Overdue => role == Role::Server && !is_messaging && !self.is_filtered(),
-            Phase::Queued => role == Role::Client && is_messaging && !self.is_filtered(),
+            Phase::Overdue => role == Role::Server && !is_messaging,
+            Phase::Queued => role == Role::Client && is_messaging,
             Phase::Late
             | Phase::Unlikely
             | Phase::Alone
             | Phase::AloneLate
-            | Phase::AloneUnlikely => role != Role::Internal && !self.is_filtered(),
+            | Phase::AloneUnlikely => role != Role::Internal,
         }
     }
 
@@ -560,7 +564,8 @@ impl PendingSpan {
         self.labels.as_ref().map_or(0, |labels| labels.service)
     }
 
-    /// Returns the number of spans that the ledger still has to count with this one: 0 or 1.
+    /// Returns the number of spans that the ledger still has to count with this one: 0 or 1. It has counted a filtered
+    /// span on its arrival.
     pub(crate) fn spans(&self) -> u64 {
         u64::from(self.phase.is_open() && !self.is(Fact::AlreadyCounted) && !self.is_filtered())
     }
@@ -574,7 +579,6 @@ impl PendingSpan {
             && !self.phase.is_open()
             && self.has(Mark::InCallers)
             && !self.has(Mark::CalledSeveral)
-            && !self.is_filtered()
     }
 
     /// Returns whether this is a server span that has counted without its client span.
@@ -589,18 +593,27 @@ impl PendingSpan {
         self.phase.is_spare() || (is_request || self.has(Mark::Poll)) && self.has(Mark::LocalParent)
     }
 
-    /// Appends all fields but the labels to an [image](crate::service_graphs::saved::store_image) of the time `now_ms`.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>, now_ms: i64) {
+    /// Appends the span to an [image](crate::service_graphs::saved::store_image) of the time `now_ms`, in which its
+    /// labels have the number `labels`.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>, mut labels: u64, now_ms: i64) {
+        let (mut bits, mut place) = (self.saved_bits(), u64::from(self.place()));
+        if self.is_filtered() {
+            // Version 0.2.0 would count a span with labels. It ignores the high bits of the place.
+            place |= std::mem::take(&mut labels) << saved::FILTERED_LABELS_SHIFT
+                | u64::from(bits & saved::LATER_PHASES) << saved::FILTERED_PHASE_SHIFT;
+            bits &= !saved::LATER_PHASES;
+        }
+        put_varint(out, labels);
         out.extend_from_slice(&self.trace_id);
         out.extend_from_slice(&self.span_id);
         out.extend_from_slice(&self.parent_span_id);
-        out.extend_from_slice(&self.saved_bits().to_le_bytes());
+        out.extend_from_slice(&bits.to_le_bytes());
         out.extend_from_slice(&self.boundary_ns.to_le_bytes());
         put_varint(out, self.duration_ns);
         put_varint(out, self.role_data.into());
         put_number(out, self.weight);
         put_signed(out, now_ms.saturating_sub(self.since_ms()));
-        put_varint(out, self.place().into());
+        put_varint(out, place);
     }
 
     fn saved_bits(&self) -> u32 {
@@ -622,12 +635,22 @@ impl PendingSpan {
     /// [`RestoreError`].
     pub(crate) fn decode(
         fields: &mut Fields<'_>,
-        labels: Option<SharedLabels>,
+        label_sets: &[Option<SharedLabels>],
         now_ms: i64,
     ) -> Result<Self, RestoreError> {
+        let mut labels = fields.index()?;
         let (trace_id, span_id, parent_span_id) =
             (fields.array()?, fields.array()?, fields.array()?);
-        let bits = fields.u32()?;
+        let mut bits = fields.u32()?;
+        let (boundary_ns, duration_ns) = (fields.u64()?, fields.varint()?);
+        let (role_data, weight) = (fields.small()?, fields.number()?);
+        let (waited_ms, place) = (fields.signed()?, fields.varint()?);
+        if bits & Fact::Filtered as u32 != 0 {
+            labels = (place >> saved::FILTERED_LABELS_SHIFT) as usize;
+            bits |= (place >> saved::FILTERED_PHASE_SHIFT) as u32 & saved::LATER_PHASES;
+        }
+        let labels = label_sets.get(labels).cloned();
+        let labels = labels.ok_or(RestoreError::damaged("a span has unknown labels"))?;
         let response = match bits & saved::CLIENT_ERROR {
             0 => bits >> saved::RESPONSE_SHIFT,
             _ => 4,
@@ -635,7 +658,7 @@ impl PendingSpan {
         let role = bits >> saved::ROLE_SHIFT & 0b11;
         let connection = bits >> saved::CONNECTION_SHIFT & 0b11;
         let marks = saved::MARKS.into_iter().filter(|(_, bit)| bits & bit != 0);
-        let span = Self {
+        let mut span = Self {
             trace_id,
             span_id,
             parent_span_id,
@@ -645,16 +668,19 @@ impl PendingSpan {
                 | connection << CONNECTION_SHIFT) as u16,
             marks: marks.fold(0, |all, (mark, _)| all | mark as u8),
             phase: Phase::from_saved(bits),
-            boundary_ns: fields.u64()?,
-            duration_ns: fields.varint()?,
-            role_data: fields.small()?,
-            weight: fields.number()?,
-            since: (now_ms.saturating_sub(fields.signed()?) as u64) << PLACE_BITS
-                | fields.varint()? & PLACE_MASK,
+            boundary_ns,
+            duration_ns,
+            role_data,
+            weight,
+            since: (now_ms.saturating_sub(waited_ms) as u64) << PLACE_BITS | place & PLACE_MASK,
             labels,
             next: NONE,
             previous: NONE,
         };
+        if span.labels.is_none() && span.role() != Role::Internal {
+            // Version 0.2.0 keeps no labels of filtered spans.
+            span.labels = Some(SideLabels::of_node(""));
+        }
         match span.has_possible_phase() {
             true => Ok(span),
             false => Err(RestoreError::damaged("a span is in an impossible phase")),
@@ -680,8 +706,7 @@ impl PendingSpan {
             has_local_parent: self.has(Mark::LocalParent),
             is_nested: self.has(Mark::Nested),
             response: self.response(),
-            // The ledger counted a filtered span on its arrival.
-            is_already_counted: self.spans() == 0,
+            is_already_counted: !self.phase.is_open() || self.is(Fact::AlreadyCounted),
             is_failed: self.is(Fact::Failed),
             is_sampled: self.is(Fact::Sampled),
             is_filtered: self.is_filtered(),
@@ -769,10 +794,26 @@ mod tests {
         assert_eq!(producer.saved_bits(), 1 | 1 << 7 | 1 << 11 | 1 << 16);
     }
 
+    #[test]
+    fn filtered_span_is_saved_as_version_0_2_expects_it() {
+        let (filtered, settled) = (1_u32 << 4, 1 << 11);
+        let span = decoded(filtered | settled | 0b111 << 16).unwrap();
+        assert!(span.labels.is_some(), "the matcher needs labels");
+        let mut bytes = Vec::new();
+        span.encode(&mut bytes, 1, 0);
+        assert_eq!(bytes[0], 0, "the number of its labels");
+        assert_eq!(bytes[33..37], (filtered | settled).to_le_bytes());
+
+        let labels = [None, Some(SideLabels::of_node("proxy"))];
+        let span = PendingSpan::decode(&mut Fields::new(&bytes), &labels, 0).unwrap();
+        assert_eq!((span.phase(), span.place()), (Phase::AloneUnlikely, 0));
+        assert_eq!(span.labels.unwrap().name(), "proxy");
+    }
+
     fn decoded(bits: u32) -> Result<PendingSpan, RestoreError> {
         let mut bytes = Vec::new();
-        PendingSpan::new(&HalfEdge::default(), None, 0).encode(&mut bytes, 0);
-        bytes[32..36].copy_from_slice(&bits.to_le_bytes());
-        PendingSpan::decode(&mut Fields::new(&bytes), None, 0)
+        PendingSpan::new(&HalfEdge::default(), None, 0).encode(&mut bytes, 0, 0);
+        bytes[33..37].copy_from_slice(&bits.to_le_bytes());
+        PendingSpan::decode(&mut Fields::new(&bytes), &[None], 0)
     }
 }

@@ -41,6 +41,8 @@ pub(super) struct Span {
     pub(super) is_failed: bool,
     /// Whether it has an HTTP status code: 503 if it has failed, and 200 otherwise.
     pub(super) has_status: bool,
+    /// Whether a filter policy excludes it. That removes its calls, and has no effect on who calls whom.
+    pub(super) is_filtered: bool,
 }
 
 /// The spans of a trace. Each starts before its parent ends.
@@ -77,7 +79,7 @@ impl Trace {
         let mut add = |edge: [&str; 3], key: String, is_failed: bool| {
             *calls.entry((edge.map(str::to_owned), key)).or_default() |= is_failed;
         };
-        for (at, span) in self.spans() {
+        for (at, span) in self.spans().filter(|(_, span)| !span.is_filtered) {
             if let Some(from) = self.caller(at) {
                 let caller = self.0[from];
                 let edge = [caller.service, span.service, self.connection(from, at)];
@@ -86,7 +88,7 @@ impl Trace {
                     false => format!("to {at}"),
                 };
                 // The span of a database itself adds nothing to its query.
-                if caller.kind != Kind::Query {
+                if caller.kind != Kind::Query && !caller.is_filtered {
                     add(edge, key, call_fails(caller, span));
                 }
             } else if span.kind == Kind::Server && self.parent(at).is_none() {
