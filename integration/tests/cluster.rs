@@ -26,6 +26,7 @@ mod promises;
 mod random_faults;
 mod removal;
 mod scenario;
+mod target_info;
 mod untrusted_senders;
 mod upgrade;
 mod voters;

@@ -117,6 +117,8 @@ pub struct Schema {
     pub(crate) overflow: OverflowRule,
     /// The most exemplars of a histogram that a consumer gets at once.
     max_exemplars: Option<usize>,
+    /// The labels that identify a process, if a label set describes one.
+    pub(crate) process_labels: &'static [&'static str],
 }
 
 /// A metric with its cells in the row and the names of its series.
@@ -247,6 +249,16 @@ impl Schema {
     pub fn limiting_exemplars(self, limit: usize) -> Self {
         Self {
             max_exemplars: Some(limit),
+            ..self
+        }
+    }
+
+    /// Ends a label set early if a newer one with the same values of `labels` has replaced it. Label sets without the
+    /// first of these labels are exempt.
+    #[must_use]
+    pub fn describing_processes(self, labels: &'static [&'static str]) -> Self {
+        Self {
+            process_labels: labels,
             ..self
         }
     }

@@ -15,6 +15,7 @@ use spanmill_registry::{
 mod difference;
 mod exemplars;
 mod increments;
+mod replaced_processes;
 mod replaced_tables;
 
 /// All samples of a collection or scrape, by series.
