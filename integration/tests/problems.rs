@@ -8,7 +8,7 @@ use serde_json::Value;
 use spanmill_integration::binaries::binary;
 use spanmill_integration::http::{client, text_of};
 use spanmill_integration::spanmill::SINGLE_TENANT;
-use spanmill_integration::traces::{Traces, post};
+use spanmill_integration::traces::{Traces, post, text_attribute};
 use spanmill_integration::{Spanmill, eventually};
 use tokio::process::Command;
 
@@ -82,5 +82,95 @@ async fn failing_service_is_named_everywhere_and_after_a_restart() -> anyhow::Re
         Ok(())
     })
     .await?;
+    spanmill.stop().await.map(drop)
+}
+
+/// Sends 10 requests of `payments` in an environment.
+async fn pay_in(otlp_url: &str, environment: &str, errors: usize) -> anyhow::Result<()> {
+    static TRACES: AtomicU64 = AtomicU64::new(1);
+    let first = TRACES.fetch_add(10, Ordering::Relaxed);
+    let traces = Traces::of_service("payments").spans("pay", 10, Duration::from_millis(5), first);
+    let mut request = traces.with_errors(errors).request();
+    let key = match environment {
+        "staging" => "deployment.environment",
+        _ => "deployment.environment.name",
+    };
+    for spans in &mut request.resource_spans {
+        let resource = spans.resource.get_or_insert_default();
+        resource.attributes.push(text_attribute(key, environment));
+    }
+    post(otlp_url, &request, None).await?.accepted().map(drop)
+}
+
+/// Sends requests that fail only in staging, until the verdict says so.
+pub(crate) async fn fail_in_staging(otlp_url: &str, api_url: &str) -> anyhow::Result<()> {
+    eventually("the problem", || async {
+        pay_in(otlp_url, "production", 0).await?;
+        pay_in(otlp_url, "staging", 8).await?;
+        check_only_staging_fails(api_url).await
+    })
+    .await
+}
+
+pub(crate) async fn check_only_staging_fails(url: &str) -> anyhow::Result<()> {
+    check_status(url, 1, "payments in staging: failing since ").await?;
+    for (name, code) in [("staging", 1), ("production", 0), ("misspelled", 2)] {
+        let mut status = Command::new(binary("spanmillctl")?);
+        let output = status
+            .args(["status", "--url", url, "--environment", name])
+            .output()
+            .await?;
+        ensure!(output.status.code() == Some(code), "{name}: {output:?}");
+    }
+    Ok(())
+}
+
+const SEPARATE: &str = "overrides: {defaults: {metrics_generator: {processors: [span-metrics, problems], separate_environments: true}}}";
+
+#[tokio::test]
+async fn failure_in_staging_names_it_everywhere_and_after_a_restart() -> anyhow::Result<()> {
+    let spanmill = Spanmill::builder().config(SEPARATE).start().await?;
+    fail_in_staging(&spanmill.otlp_http(), &spanmill.api("")).await?;
+    let (spanmill, _) = spanmill.restart().await?;
+    check_only_staging_fails(&spanmill.api("")).await?;
+    for (path, text, is_shown) in [
+        ("/", " in <a href=\"/?environment=staging\"", true),
+        ("/services?environment=staging", "✕ Failing: ", true),
+        ("/services?environment=production", "✕ Failing: ", false),
+        (
+            "/?environment=%3Ci%3E",
+            "&lt;i&gt;&quot;. Choose one of: production, staging.",
+            true,
+        ),
+        (
+            "/service?name=payments&environment=staging",
+            "environment=&quot;staging&quot;",
+            true,
+        ),
+    ] {
+        let page = text_of(client().get(spanmill.api(path))).await?;
+        ensure!(page.contains(text) == is_shown, "{path}: {page}");
+    }
+    eventually("the gauge", || async {
+        let series = spanmill.generated(SINGLE_TENANT).await?;
+        ensure!(series.sum("traces_problem", &[("environment", "staging")]) == 1.0);
+        Ok(())
+    })
+    .await?;
+    spanmill.stop().await.map(drop)
+}
+
+/// Takes six minutes, because usual values are learned in real time.
+#[tokio::test]
+async fn silent_production_is_a_problem_while_staging_continues() -> anyhow::Result<()> {
+    let spanmill = Spanmill::builder().config(SEPARATE).start().await?;
+    for second in 0..360 {
+        if second < 270 {
+            pay_in(&spanmill.otlp_http(), "production", 0).await?;
+        }
+        pay_in(&spanmill.otlp_http(), "staging", 0).await?;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    check_status(&spanmill.api(""), 1, "all services in production: silent").await?;
     spanmill.stop().await.map(drop)
 }

@@ -4,8 +4,8 @@ groups:
   - name: services
     rules:
       - alert: ServiceProblem
-        expr: max by (tenant, service) (traces_problem) == 1
+        expr: max by (tenant, environment, service) (traces_problem) == 1
         for: 2m
         keep_firing_for: 10m
         annotations:
-          summary: '{{ or $labels.service "everything" }} has a problem'
+          summary: '{{ or $labels.service "everything" }} has a problem{{ with $labels.environment }} in {{ . }}{{ end }}'

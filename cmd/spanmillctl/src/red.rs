@@ -25,10 +25,14 @@ pub(crate) struct Args {
     #[arg(conflicts_with = "interval")]
     service: Option<String>,
 
+    /// Only this environment, of a tenant that separates them
+    #[arg(long, value_name = "NAME", conflicts_with = "interval")]
+    environment: Option<String>,
+
     #[command(flatten)]
     output: Output,
 
-    /// Measure during this time: scrape the series of one node twice, and count by span kind and status alone
+    /// Measure during this time: scrape the series of one node twice. Without the processor requests, this counts by span kind and status alone
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, conflicts_with = "json")]
     interval: Option<Duration>,
 
@@ -64,6 +68,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Runs the command and returns the text to print.
 pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<String> {
     let needs_answer = args.output.json || args.service.is_some();
+    let environment = args.environment.as_deref().unwrap_or_default();
+    if !environment.is_empty() && args.kinds == Kinds::All && !needs_answer {
+        bail!("--kinds all can only select the environment of one service. Add SERVICE");
+    }
+    let needs_answer = needs_answer || !environment.is_empty();
     if args.interval.is_some() || args.kinds == Kinds::All && !needs_answer {
         return two_scrapes::run(client, args).await;
     }
@@ -78,6 +87,9 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<Strin
         services => services?,
     };
     let (body, response) = services;
+    if response.services.is_empty() || response.verdict.environments.is_empty() {
+        crate::status::check_environment(&response.verdict, environment)?;
+    }
     let Some(name) = &args.service else {
         return args.output.format(&body, |response: &ServicesResponse| {
             if response.services.is_empty() {
@@ -97,12 +109,16 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<Strin
             service_tables::unknown_service(name, &response, &body.server)
         );
     }
-    let request = Request::tenant(&if name.is_empty() {
-        // Spans without `service.name` count under the empty name, which `path` would leave out.
-        format!("{SERVICE}?name=")
-    } else {
-        path(SERVICE, &[("name", name)])?
-    });
+    let mut path = path(SERVICE, &[("name", name), ("environment", environment)])?;
+    if name.is_empty() {
+        // Spans without `service.name` count under the empty name, which `path` leaves out.
+        path += if path.contains('?') {
+            "&name="
+        } else {
+            "?name="
+        };
+    }
+    let request = Request::tenant(&path);
     let text = |response: &ServiceResponse| service_tables::service(response, args.kinds);
     args.output.format(&client.send(&request).await?, text)
 }
@@ -111,13 +127,17 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<Strin
 /// of the response and the parsed response.
 async fn services(client: &ApiClient, args: &Args) -> anyhow::Result<(Response, ServicesResponse)> {
     let mut waiting = WaitForSeries::new(args.wait);
+    let environment = args.environment.as_deref().unwrap_or_default();
+    let request = Request::tenant(&path(SERVICES, &[("environment", environment)])?);
     loop {
-        let body = client.send(&Request::tenant(SERVICES)).await?;
+        let body = client.send(&request).await?;
         let response: ServicesResponse = body.parse()?;
         let is_idle = |requests: &RequestStats| requests.per_second == 0.0;
         let has_rates = response.period_seconds >= SHORTEST_PERIOD_SECONDS
             || response.services.iter().all(|of| is_idle(&of.requests));
-        if !response.services.is_empty() && has_rates || !waiting.pause().await {
+        // The first verdict lists the environments.
+        let is_listed = environment.is_empty() || !response.verdict.environments.is_empty();
+        if !response.services.is_empty() && has_rates && is_listed || !waiting.pause().await {
             return Ok((body, response));
         }
     }

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
-use api::problems::{Problem, ProblemsResponse, State};
+use api::problems::{Problem, ProblemsResponse, State, Verdict};
 
-use crate::api_client::{ApiClient, Request};
+use crate::api_client::{ApiClient, Request, path};
 use crate::options::Output;
 use crate::text_table::{missing, printable, time};
 
@@ -20,19 +20,35 @@ const PROBLEMS: &str = "/api/v1/problems";
 /// the verdict cannot be read, and otherwise 0, also with notices and while spanmill cannot tell yet.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
+    /// Only this environment, of a tenant that separates them
+    #[arg(long, value_name = "NAME")]
+    environment: Option<String>,
+
     #[command(flatten)]
     output: Output,
 }
 
 /// Runs the command, and returns the text to print and the exit code.
 pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<(String, ExitCode)> {
-    let response = client.send(&Request::tenant(PROBLEMS)).await?;
-    let code = match response.parse::<ProblemsResponse>()?.verdict.state {
+    let environment = args.environment.as_deref().unwrap_or_default();
+    let request = Request::tenant(&path(PROBLEMS, &[("environment", environment)])?);
+    let response = client.send(&request).await?;
+    let verdict = response.parse::<ProblemsResponse>()?.verdict;
+    check_environment(&verdict, environment)?;
+    let code = match verdict.state {
         State::Problems => 1,
         State::Unavailable => FAILURE,
         State::Idle | State::Learning | State::Unclear | State::CatchingUp | State::Ok => 0,
     };
     Ok((args.output.format(&response, text)?, code.into()))
+}
+
+/// Fails if an environment was asked for that the server does not know. A misspelled one must not look healthy.
+pub(crate) fn check_environment(verdict: &Verdict, name: &str) -> anyhow::Result<()> {
+    match verdict.unknown_environment(name) {
+        Some(message) if !name.is_empty() => anyhow::bail!("{}", printable(&message)),
+        _ => Ok(()),
+    }
 }
 
 fn text(response: &ProblemsResponse) -> String {
@@ -48,6 +64,9 @@ fn text(response: &ProblemsResponse) -> String {
     if !verdict.ended.is_empty() {
         text.push_str("\nEnded in the last hour:\n");
         text.extend(verdict.ended.iter().map(describe));
+    }
+    if let Some(hint) = verdict.environment_hint() {
+        let _ = writeln!(text, "\n{}", printable(&hint));
     }
     missing(&mut text, &response.missing);
     text
@@ -65,8 +84,10 @@ fn describe(problem: &Problem) -> String {
         None => format!("since {since}"),
     };
     let (service, evidence) = (printable(service), printable(&problem.evidence));
+    let environment = problem.environment.as_deref();
+    let place = environment.map_or_else(String::new, |name| format!(" in {}", printable(name)));
     let mut text = format!(
-        "{service}: {} {period}\n  {evidence}\n",
+        "{service}{place}: {} {period}\n  {evidence}\n",
         problem.kind.name()
     );
     if !problem.affected.is_empty() {

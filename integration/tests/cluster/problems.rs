@@ -5,7 +5,9 @@ use spanmill_integration::binaries::binary;
 use spanmill_integration::{Network, eventually};
 
 use super::harness::{Cluster, HOME_G1};
-use crate::problems::{PROBLEMS, fail_until_named, failing_since};
+use crate::problems::{
+    PROBLEMS, check_only_staging_fails, fail_in_staging, fail_until_named, failing_since,
+};
 
 #[test]
 fn problem_keeps_its_start_when_the_home_stops() -> anyhow::Result<()> {
@@ -23,6 +25,22 @@ fn problem_keeps_its_start_when_the_home_stops() -> anyhow::Result<()> {
             let url = node.api(PROBLEMS);
             ensure!(eventually("the verdict", || failing_since(&url)).await? == since_ms);
         }
+        cluster.stop_nodes().await
+    })
+}
+
+#[test]
+fn environments_stay_separate_when_the_home_stops() -> anyhow::Result<()> {
+    Network::run(async |mut network| {
+        let config = "overrides: {defaults: {metrics_generator: {home_generator: g1, separate_environments: true}}}";
+        let mut cluster = Cluster::start_with(&mut network, config, &binary("spanmill")?).await?;
+        let url = cluster.distributors[0].api("");
+        fail_in_staging(&cluster.distributors[0].otlp_http(), &url).await?;
+        cluster.wait_for_home("g1").await?;
+        let mut home = cluster.generators.remove(0);
+        home.stop().await?;
+        cluster.gone.push(home);
+        eventually("the verdict", || check_only_staging_fails(&url)).await?;
         cluster.stop_nodes().await
     })
 }

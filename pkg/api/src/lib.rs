@@ -9,6 +9,7 @@ pub mod accounts;
 pub mod attention;
 pub mod backup;
 pub mod condition;
+pub mod environments;
 pub mod kafka;
 pub mod listeners;
 pub mod log_level;

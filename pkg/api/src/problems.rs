@@ -23,7 +23,7 @@ pub struct ProblemsResponse {
 pub struct Verdict {
     /// Whether an empty list of problems means that all is well.
     pub state: State,
-    /// The current problems, the most important first. A service has at most one.
+    /// The current problems, the most important first. A service has at most one in each environment.
     pub problems: Vec<Problem>,
     /// The problems that ended in the last hour, the latest first.
     pub ended: Vec<Problem>,
@@ -34,6 +34,13 @@ pub struct Verdict {
     // This is no state of its own, because `spanmillctl` 0.1.0 rejects states that it does not know.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_too_few_requests: bool,
+    /// All environments that are judged separately and can be selected. Empty without `separate_environments`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub environments: Vec<String>,
+    /// Environments that are judged together, so that one can hide the outage of another: without
+    /// `separate_environments`, or beyond its limit. The list can be incomplete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mixed_environments: Vec<String>,
 }
 
 /// The summary of a verdict. Greater values say more.
@@ -65,6 +72,9 @@ pub struct Problem {
     /// The name of the service, database or external system. Empty if no spans arrive at all. Several databases
     /// of one server are named by it, as `system@host`.
     pub service: String,
+    /// Its environment, with `separate_environments`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<String>,
     /// The kind of the problem.
     pub kind: ProblemKind,
     /// The estimated start, in milliseconds since the Unix epoch.
@@ -94,6 +104,29 @@ pub enum ProblemKind {
 }
 
 impl Verdict {
+    /// Returns advice for people if environments are judged together.
+    pub fn environment_hint(&self) -> Option<String> {
+        let advice = match self.environments.is_empty() {
+            true => "Set metrics_generator.separate_environments to true for this tenant.",
+            false => "There are too many to separate. Give short-lived ones a common name.",
+        };
+        let names = self.mixed_environments.join(", ");
+        (!names.is_empty()).then(|| format!("Environments are judged together, so one can hide the outage of another: {names}. {advice}"))
+    }
+
+    /// Returns a message for people if an environment cannot be selected.
+    pub fn unknown_environment(&self, name: &str) -> Option<String> {
+        let advice = match self.environments.is_empty() {
+            true => {
+                "That needs recent spans of it, and the setting separate_environments.".to_owned()
+            }
+            false => format!("Choose one of: {}.", self.environments.join(", ")),
+        };
+        let is_unknown =
+            self.state != State::Unavailable && self.environments.iter().all(|it| it != name);
+        is_unknown.then(|| format!("There is no verdict on the environment \"{name}\". {advice}"))
+    }
+
     /// Returns the state as a sentence for people.
     pub fn sentence(&self) -> &'static str {
         match self.state {

@@ -6,6 +6,9 @@
 //! A third one is replaced with each verdict. Pushes only add to the [`SpanTallies`].
 
 mod edge_failures;
+mod environments;
+mod hours;
+mod instances;
 mod last_hour;
 mod namespaces;
 mod queues;
@@ -13,14 +16,15 @@ mod registry_reader;
 mod report;
 mod request_shares;
 mod saved;
+mod seen_environments;
 mod tenant_label;
 mod verdict_input;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::problems::{Problem, Verdict};
+use model::LabelSet;
 use parking_lot::Mutex;
 use registry::Baseline;
 use scheduler::MemoryLimit;
@@ -31,11 +35,13 @@ pub use self::report::{
     Requests, ServiceActivity, ServiceDetail, SpanMetricNames, TraceActivity,
 };
 
-use self::last_hour::LastHour;
+use self::environments::{Environments, is_in};
+use self::hours::Hours;
 pub use self::namespaces::Namespaces;
 use self::registry_reader::{read_report, tables, traced_requests};
 use self::request_shares::Operations;
 pub use self::request_shares::SpanTallies;
+pub use self::seen_environments::SeenEnvironments;
 pub use self::tenant_label::TenantLabel;
 use crate::TenantSeries;
 
@@ -52,9 +58,6 @@ const RECORDED_AFTER_VIEW_MS: i64 = 60 * 60_000;
 
 /// The size of a series in the three baselines, in bytes. A native histogram takes more.
 const BASELINE_BYTES_PER_SERIES: usize = 12;
-
-/// The most services for which the last hour is kept, for each tenant.
-const MAX_SERVICES: usize = 1_000;
 
 /// The memory limit for the activity of all tenants.
 #[derive(Clone, Debug)]
@@ -84,6 +87,8 @@ pub struct Activity {
     pub namespaces: Namespaces,
     /// Outside of it for the same reason.
     pub tallies: SpanTallies,
+    /// Outside of it for the same reason.
+    pub seen_environments: SeenEnvironments,
     /// The label in which a scraper stores the tenant's id.
     target_label: Mutex<Option<Box<str>>>,
 }
@@ -94,8 +99,11 @@ struct Recorded {
     baselines: Option<Baselines>,
     /// The time at which the baselines last started again for a replaced table.
     renewed_ms: Option<i64>,
-    hours: HashMap<Box<str>, LastHour>,
+    /// The last hour of all environments together.
+    hours: Hours,
+    /// Judges the series that belong to none of the `environments`.
     detector: Detector,
+    environments: Environments,
     /// Whether spans may be waiting in Kafka, as of the last collection.
     lacks_records: bool,
     operations: Operations,
@@ -165,6 +173,7 @@ impl Activity {
             memory,
             recorded: Mutex::new(recorded),
             namespaces: Namespaces::default(),
+            seen_environments: SeenEnvironments::default(),
             tallies,
             target_label: Mutex::default(),
         }
@@ -179,6 +188,7 @@ impl Activity {
     pub fn restart(&self, source: TenantSeries<'_>, now_ms: i64) {
         let mut recorded = self.recorded.lock();
         (recorded.hours, recorded.detector, recorded.operations) = Default::default();
+        recorded.environments = Environments::default();
         self.tallies.stop();
         if recorded.baselines.is_some() {
             recorded.start(source, &self.tallies, now_ms);
@@ -195,18 +205,19 @@ impl Activity {
         lacks_records: bool,
         now_ms: i64,
     ) -> Option<Vec<Problem>> {
+        self.seen_environments.resume();
         let mut recorded = self.recorded.lock();
         if !self.retain_if_allowed(&mut recorded, source, now_ms) {
             return None;
         }
         recorded.lacks_records = lacks_records;
         recorded.judge(source, &self.tallies, now_ms);
-        Some(recorded.detector.verdict().problems.clone())
+        Some(recorded.verdict(None).problems)
     }
 
     /// Returns the last verdict. Unlike a report, this does not renew it and is no page view.
     pub fn last_verdict(&self) -> Verdict {
-        self.recorded.lock().detector.verdict().clone()
+        self.recorded.lock().verdict(None)
     }
 
     /// Moves the baselines forward for a tenant that was idle since the last call. Without this,
@@ -262,10 +273,11 @@ impl Activity {
         self.memory.replace(before, bytes);
     }
 
-    /// Returns the activity of the last minute and hour, with details of the service `detail`.
+    /// Returns the activity of the last minute and hour in one environment or in all, with details of the service `detail`.
     pub fn report(
         &self,
         source: TenantSeries<'_>,
+        environment: Option<&str>,
         detail: Option<&str>,
         now_ms: i64,
     ) -> ActivityReport {
@@ -275,7 +287,7 @@ impl Activity {
         recorded.viewed_ms = Some(now_ms);
         let is_allowed = self.retain_if_allowed(&mut recorded, source, now_ms);
         recorded.judge(source, &self.tallies, now_ms);
-        let verdict = recorded.detector.verdict().clone();
+        let verdict = recorded.verdict(environment);
         let Some(baselines) = &recorded.baselines else {
             // This is the first view of a tenant that was not recorded. The report has averages
             // since the start of its series, and the next one has rates since this view.
@@ -283,6 +295,7 @@ impl Activity {
                 source,
                 (&recorded.operations, &verdict.problems),
                 &Baseline::default(),
+                environment,
                 detail,
                 now_ms,
             );
@@ -309,18 +322,19 @@ impl Activity {
             } else {
                 &baselines.older
             },
+            environment,
             detail,
             now_ms,
         );
-        for service in &mut report.services {
-            if let Some(hour) = recorded.hours.get(service.name.as_str()) {
-                service.minutes = hour.minutes(now_ms);
-            }
-        }
-        if let Some(detail) = &mut report.detail {
+        if detail.is_some() {
             recorded.record_traces(source, now_ms);
-            let hour = recorded.hours.get(detail.name.as_str());
-            detail.traces = hour.map(LastHour::traces).unwrap_or_default();
+        }
+        let hours = match environment {
+            Some(name) => recorded.environments.by_name.get(name).map(|it| &it.hours),
+            None => Some(&recorded.hours),
+        };
+        if let Some(hours) = hours {
+            hours.fill(&mut report);
         }
         ActivityReport {
             verdict,
@@ -331,6 +345,10 @@ impl Activity {
 }
 
 impl Recorded {
+    fn verdict(&self, environment: Option<&str>) -> Verdict {
+        self.environments.verdict(&self.detector, environment)
+    }
+
     fn start(&mut self, source: TenantSeries<'_>, tallies: &SpanTallies, now_ms: i64) {
         tallies.allow(source.registry.active().series as usize);
         let newer = source.registry.baseline(&tables(source), now_ms);
@@ -349,7 +367,10 @@ impl Recorded {
             .baselines
             .iter()
             .flat_map(|it| [&it.older, &it.newer, &it.judged])
-            .any(|baseline| baseline.is_outdated(&current));
+            .any(|baseline| {
+                // A new table of requests replaces that of spans as their source.
+                baseline.is_outdated(&current) || baseline.is_outdated(source.requests.as_slice())
+            });
         if is_outdated {
             self.start(source, tallies, now_ms);
             self.renewed_ms = Some(now_ms);
@@ -366,23 +387,33 @@ impl Recorded {
         {
             self.tally_bytes = self.operations.learn(tallies, judged.at_ms(), now_ms);
             tallies.allow(source.registry.active().series as usize);
-            verdict_input::read(
-                &mut self.detector,
-                source,
-                &mut self.operations,
-                judged,
-                now_ms,
-            );
+            let (environments, operations) = (&mut self.environments, &mut self.operations);
+            let have_moved = environments.renew(source, judged, now_ms);
+            // In the period of a change, the rest has spans that now count elsewhere.
+            let is_mixed = have_moved && self.detector.size() > 0;
+            if have_moved {
+                self.detector = Detector::default();
+            }
+            for (name, environment) in &mut environments.by_name {
+                let is_own = |labels: LabelSet<'_>| is_in(Some(name), labels);
+                let detector = &mut environment.detector;
+                verdict_input::read(detector, source, is_own, operations, judged, now_ms);
+            }
+            let is_own = |labels: LabelSet<'_>| !is_mixed && environments.is_rest(labels);
+            let rest = &mut self.detector;
+            verdict_input::read(rest, source, is_own, operations, judged, now_ms);
             let seconds = now_ms.abs_diff(judged.at_ms()) as f32 / 1e3;
-            self.detector
-                .note_late_spans(tallies.take_late_spans() as f32, seconds);
+            let late_spans = tallies.take_late_spans() as f32;
             // Before the rule runs, because spans between the reading and the copy are not judged.
             *judged = source.registry.baseline(&tables(source), now_ms);
-            self.detector
-                .judge(source.config.service_graphs.wait.as_secs_f32());
+            for detector in environments.detectors().chain([rest]) {
+                detector.note_late_spans(late_spans, seconds);
+                detector.judge(source.config.service_graphs.wait.as_secs_f32());
+            }
         }
         if self.lacks_records {
-            self.detector.forget_silence();
+            let detectors = self.environments.detectors().chain([&mut self.detector]);
+            detectors.for_each(Detector::forget_silence);
         }
     }
 
@@ -397,24 +428,30 @@ impl Recorded {
         if (0..BASELINE_INTERVAL_MS).contains(&(now_ms - since_ms)) {
             return;
         }
-        let known = (&self.operations, &*self.detector.verdict().problems);
-        let report = read_report(source, known, &baselines.newer, None, now_ms);
-        for service in &report.services {
-            if let Some(hour) = hour_of(&mut self.hours, &service.name) {
-                hour.add(since_ms, now_ms, &service.requests);
-            }
+        let read = |environment: Option<&str>, verdict: &Verdict| {
+            let known = (&self.operations, &*verdict.problems);
+            read_report(source, known, &baselines.newer, environment, None, now_ms)
+        };
+        let verdict = self.environments.verdict(&self.detector, None);
+        self.hours.add(&read(None, &verdict), since_ms);
+        for (name, environment) in &mut self.environments.by_name {
+            let report = read(Some(name), environment.detector.verdict());
+            environment.hours.add(&report, since_ms);
         }
-        self.hours.retain(|_, hour| !hour.is_over(now_ms));
         let next = source.registry.baseline(&tables(source), now_ms);
         baselines.older = std::mem::replace(&mut baselines.newer, next);
     }
 
     /// Stores the traces of current exemplars.
     fn record_traces(&mut self, source: TenantSeries<'_>, now_ms: i64) {
-        let hours = &mut self.hours;
+        let environments = &mut self.environments.by_name;
         traced_requests(source, &self.operations, now_ms, |request| {
-            if let Some(hour) = hour_of(hours, request.service) {
-                hour.add_trace(&request);
+            self.hours.add_trace(&request);
+            if let Some(own) = request
+                .environment
+                .and_then(|name| environments.get_mut(name))
+            {
+                own.hours.add_trace(&request);
             }
         });
     }
@@ -424,26 +461,11 @@ impl Recorded {
         let baselines = baselines.map_or(0, |baselines| {
             baselines.older.size() + baselines.newer.size() + baselines.judged.size()
         });
-        let hours = self.hours.iter();
         baselines
             + self.detector.size()
             + self.operations.size()
             + self.tally_bytes
-            + hours
-                .map(|(name, hour)| name.len() + hour.size())
-                .sum::<usize>()
+            + self.hours.size()
+            + self.environments.size()
     }
-}
-
-fn hour_of<'h>(
-    hours: &'h mut HashMap<Box<str>, LastHour>,
-    service: &str,
-) -> Option<&'h mut LastHour> {
-    if !hours.contains_key(service) {
-        if hours.len() >= MAX_SERVICES {
-            return None;
-        }
-        hours.insert(service.into(), LastHour::default());
-    }
-    hours.get_mut(service)
 }

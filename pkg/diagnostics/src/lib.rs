@@ -12,8 +12,8 @@ use tenant_config::TenantConfig;
 
 pub use self::activity::{
     Activity, ActivityMemory, ActivityReport, Durations, EdgeActivity, EndpointActivity,
-    InstanceActivity, MinuteActivity, Namespaces, Requests, ServiceActivity, ServiceDetail,
-    SpanMetricNames, SpanTallies, TenantLabel, TraceActivity,
+    InstanceActivity, MinuteActivity, Namespaces, Requests, SeenEnvironments, ServiceActivity,
+    ServiceDetail, SpanMetricNames, SpanTallies, TenantLabel, TraceActivity,
 };
 pub use self::inspection::overflow_share::Overflow;
 pub use self::inspection::report::{InspectionReport, ReasonExample, SpanDiscards};
@@ -30,6 +30,8 @@ pub struct TenantSeries<'a> {
     pub registry: &'a Registry,
     /// The table of span metrics, if they are on.
     pub spans: Option<&'a TableId>,
+    /// The table of the processor `requests`, if it is on.
+    pub requests: Option<&'a TableId>,
     /// The table of service graphs, if they are on.
     pub edges: Option<&'a TableId>,
     /// The table of target info, if it is on.

@@ -239,14 +239,21 @@ impl Generator {
         (!registry.holds_increments()).then(|| registry.survey(dropped))
     }
 
-    /// Returns the recent activity of a tenant's services, with details of the service `detail`;
+    /// Returns the recent activity of a tenant's services in one environment or in all, with details of the service `detail`;
     /// `None` if this generator has no series of the tenant.
     ///
     /// This reads all label sets of the tenant, which takes about 0.1 µs for each. Pushes do not
     /// wait for it.
-    pub fn activity(&self, tenant: &TenantId, detail: Option<&str>) -> Option<ActivityReport> {
+    pub fn activity(
+        &self,
+        tenant: &TenantId,
+        environment: Option<&str>,
+        detail: Option<&str>,
+    ) -> Option<ActivityReport> {
         let instance = self.tenants.get(tenant)?;
-        instance.is_home().then(|| instance.activity(detail))
+        instance
+            .is_home()
+            .then(|| instance.activity_in(environment, detail))
     }
 
     /// Returns a report on the spans of one service. Returns `None` if the tenant has no instance.

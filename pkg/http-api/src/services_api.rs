@@ -59,6 +59,9 @@ pub(crate) struct ActivityRequest {
     /// Name of a service to return details about.
     #[serde(default)]
     detail: Option<String>,
+    /// The only environment to report on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    environment: Option<String>,
 }
 
 /// The request for what happened to the spans of a service on another node.
@@ -75,6 +78,22 @@ pub(crate) struct InspectionRequest {
 pub(crate) struct ServiceQuery {
     /// The name of the service.
     pub(crate) name: String,
+    #[serde(flatten)]
+    selection: EnvironmentQuery,
+}
+
+/// The query for one environment.
+#[derive(Debug, Deserialize, schemars::JsonSchema)]
+pub(crate) struct EnvironmentQuery {
+    /// The only environment to report on, with `separate_environments`. Default: all.
+    #[serde(default)]
+    environment: String,
+}
+
+impl EnvironmentQuery {
+    pub(crate) fn selected(&self) -> Option<&str> {
+        Some(self.environment.as_str()).filter(|name| !name.is_empty())
+    }
 }
 
 impl Services {
@@ -86,19 +105,23 @@ impl Services {
     /// Returns the activity on this node; `None` if the tenant has sent no spans to it.
     pub(crate) fn local_report(&self, request: &ActivityRequest) -> Option<ActivityReport> {
         let tenant = TenantId::parse(&request.tenant).ok()?;
-        self.generator
-            .as_ref()?
-            .activity(&tenant, request.detail.as_deref())
+        self.generator.as_ref()?.activity(
+            &tenant,
+            request.environment.as_deref(),
+            request.detail.as_deref(),
+        )
     }
 
     async fn report(
         &self,
         tenant: &TenantId,
+        environment: Option<&str>,
         detail: Option<&str>,
     ) -> (Option<ActivityReport>, Vec<MissingNode>) {
         let request = ActivityRequest {
             tenant: tenant.to_string(),
             detail: detail.map(str::to_owned),
+            environment: environment.map(str::to_owned),
         };
         let own = async { self.local_report(&request) };
         let reports = gather(self.cluster.as_ref(), ACTIVITY, &request, own).await;
@@ -149,13 +172,27 @@ impl Services {
 
     /// Returns all services of a tenant and the requests between them.
     pub(crate) async fn map(&self, tenant: &TenantId) -> ServicesResponse {
-        let (report, missing) = self.report(tenant, None).await;
+        self.map_in(tenant, None).await
+    }
+
+    /// Returns the same for one environment, or for all.
+    pub(crate) async fn map_in(
+        &self,
+        tenant: &TenantId,
+        environment: Option<&str>,
+    ) -> ServicesResponse {
+        let (report, missing) = self.report(tenant, environment, None).await;
         activity_response::services(tenant, report, missing)
     }
 
     /// Returns one service of a tenant; `None` if no node knows it.
-    pub(crate) async fn one(&self, tenant: &TenantId, name: &str) -> Option<ServiceResponse> {
-        let (report, missing) = self.report(tenant, Some(name)).await;
+    pub(crate) async fn one(
+        &self,
+        tenant: &TenantId,
+        query: &ServiceQuery,
+    ) -> Option<ServiceResponse> {
+        let (environment, name) = (query.selection.selected(), &query.name);
+        let (report, missing) = self.report(tenant, environment, Some(name)).await;
         activity_response::service(tenant, name, report?, missing, &self.trace_url)
     }
 
@@ -178,7 +215,8 @@ pub(crate) fn api_routes() -> ApiRoutes<Services> {
                 "problems",
                 Access::TenantReader,
                 "The origins of problems",
-            ),
+            )
+            .query::<EnvironmentQuery>(),
             problems,
         )
         .route(
@@ -187,7 +225,8 @@ pub(crate) fn api_routes() -> ApiRoutes<Services> {
                 "service-map",
                 Access::TenantReader,
                 "Services and their calls",
-            ),
+            )
+            .query::<EnvironmentQuery>(),
             map,
         )
         .route(
@@ -196,7 +235,8 @@ pub(crate) fn api_routes() -> ApiRoutes<Services> {
                 "services",
                 Access::TenantReader,
                 "Services without their calls",
-            ),
+            )
+            .query::<EnvironmentQuery>(),
             list,
         )
         .route(
@@ -214,28 +254,32 @@ pub(crate) fn api_routes() -> ApiRoutes<Services> {
 
 async fn map(
     State(services): State<Services>,
+    Query(query): Query<EnvironmentQuery>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Json<ServicesResponse>, Rejection> {
-    Ok(Json(services.map(&services.tenant(&uri, &headers)?).await))
+    let tenant = services.tenant(&uri, &headers)?;
+    Ok(Json(services.map_in(&tenant, query.selected()).await))
 }
 
 async fn list(
     services: State<Services>,
+    query: Query<EnvironmentQuery>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Json<ServicesResponse>, Rejection> {
-    let mut response = map(services, uri, headers).await?;
+    let mut response = map(services, query, uri, headers).await?;
     response.edges.clear();
     Ok(response)
 }
 
 async fn problems(
     services: State<Services>,
+    query: Query<EnvironmentQuery>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Json<ProblemsResponse>, Rejection> {
-    let Json(response) = map(services, uri, headers).await?;
+    let Json(response) = map(services, query, uri, headers).await?;
     Ok(Json(ProblemsResponse {
         tenant: response.tenant,
         verdict: response.verdict,
@@ -251,7 +295,7 @@ async fn one(
 ) -> Result<Json<ServiceResponse>, Rejection> {
     let tenant = services.tenant(&uri, &headers)?;
     let why = "the tenant has no service of this name";
-    let response = services.one(&tenant, &query.name).await.map(Json);
+    let response = services.one(&tenant, &query).await.map(Json);
     response.ok_or_else(|| Rejection::new(StatusCode::NOT_FOUND, why))
 }
 

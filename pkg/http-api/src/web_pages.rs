@@ -260,9 +260,10 @@ async fn asset(Path(file): Path<String>) -> Response {
 }
 
 async fn map(ui: Ui, query: MapQuery, viewer: Viewer) -> Result<Response, Rejection> {
-    let response = ui.services.map(&viewer.tenant).await;
+    let response = viewer.services(&ui).await;
     let is_catching_up = response.verdict.state == api::problems::State::CatchingUp;
-    if response.services.is_empty() && response.verdict.problems.is_empty() && !is_catching_up {
+    let is_empty = response.services.is_empty() && response.verdict.problems.is_empty();
+    if is_empty && !is_catching_up && viewer.frame.environment.is_none() {
         return Ok(send(State(ui), viewer).await);
     }
     let MapQuery { focus, group, view } = query;
@@ -276,7 +277,7 @@ async fn services(
     Query(query): Query<SortQuery>,
     viewer: Viewer,
 ) -> Result<Response, Rejection> {
-    let response = ui.services.map(&viewer.tenant).await;
+    let response = viewer.services(&ui).await;
     reserve_page(&response)?;
     Ok(viewer.render(|frame| ui::services::page(frame, &response, &query.sort)))
 }
@@ -286,7 +287,7 @@ async fn service(
     Query(query): Query<ServiceQuery>,
     viewer: Viewer,
 ) -> Response {
-    let Some(response) = ui.services.one(&viewer.tenant, &query.name).await else {
+    let Some(response) = ui.services.one(&viewer.tenant, &query).await else {
         let title = "Unknown service";
         let text = "No span of a service with this name has arrived lately.";
         return problem(&viewer.frame, StatusCode::NOT_FOUND, title, text);

@@ -7,6 +7,7 @@ use registry::{InvalidLabels, KeyHasher, LaneKey, Metric, MetricKind, Schema, Up
 use tenant_config::{Processor, TenantConfig};
 
 use crate::attributes::{KeyIndex, Values, WantedKeys};
+use crate::labels::environment::Environment;
 use crate::labels::lane_key_encoding::{key_of_settings, write_bytes};
 use crate::labels::possible_labels::PossibleLabels;
 use crate::labels::{LabelLimits, LabelWriter};
@@ -18,6 +19,7 @@ pub(crate) struct HostInfo {
     /// Attributes that identify a host; the first that a resource has is used.
     identifiers: Vec<(String, KeyIndex)>,
     metric_name: String,
+    environment: Environment,
     limits: LabelLimits,
     hasher: KeyHasher,
     settings_key: LaneKey,
@@ -38,6 +40,7 @@ impl HostInfo {
                 .map(|key| (key.clone(), wanted.want(key)))
                 .collect(),
             metric_name: config.host_info.metric_name.clone(),
+            environment: Environment::new(&config.registry, wanted),
             limits,
             hasher: KeyHasher::new(),
         })
@@ -59,6 +62,7 @@ impl HostInfo {
         let sources = self.identifiers.iter();
         let sources = sources.map(|(source, _)| self.limits.cut(source).to_owned());
         PossibleLabels {
+            has_environment: Some(self.environment.label().is_some()),
             fixed_values: Some(("host_source", sources.collect())),
             ..PossibleLabels::default()
         }
@@ -83,6 +87,7 @@ impl HostInfo {
         scratch.extend_from_slice(&self.settings_key.to_bytes());
         write_bytes(source.as_bytes(), scratch);
         write_bytes(host, scratch);
+        self.environment.write_key(values, scratch);
         Ok(Some(Update::info(self.hasher.key(scratch))))
     }
 
@@ -96,6 +101,7 @@ impl HostInfo {
         let mut writer = LabelWriter::new(labels, self.limits);
         writer.value("grafana_host_id", Some(AnyValue::String(host)))?;
         writer.text("host_source", source);
+        self.environment.write_label(values, &mut writer);
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! Converts attributes to Prometheus labels: sanitizes names, formats values as text, and
 //! truncates both to the tenant's limits.
 
+pub(crate) mod environment;
 pub(crate) mod lane_key_encoding;
 pub mod otlp_enum_names;
 pub(crate) mod possible_labels;
@@ -12,6 +13,8 @@ use model::LabelSetBuf;
 use otlp::AnyValue;
 use registry::InvalidLabels;
 use tenant_config::RegistryConfig;
+
+pub use self::environment::environment_of;
 
 /// The longest label names and values, in bytes; 0 is no limit.
 #[derive(Clone, Copy, Debug)]

@@ -24,6 +24,7 @@ pub(crate) fn schema() -> Schema {
     Schema::new([gauge])
         .shared_by_service("service")
         .keeping_kind("kind")
+        .keeping_kind(api::environments::LABEL)
         .counting_failures_in(METRIC)
 }
 
@@ -42,7 +43,10 @@ pub fn write(
     }
     let (hasher, limits) = (KeyHasher::new(), LabelLimits::new(&config.registry));
     let update = |problem: &Problem| {
-        let key = format!("{} {}", problem.kind.name(), problem.service);
+        let key = format!(
+            "{:?}",
+            (problem.kind, &problem.service, &problem.environment)
+        );
         Update {
             spans: 0,
             ..Update::info(hasher.key(key.as_bytes()))
@@ -54,6 +58,9 @@ pub fn write(
         let mut writer = LabelWriter::new(labels, limits);
         writer.text("service", &problem.service);
         writer.text("kind", problem.kind.name());
+        if let Some(name) = &problem.environment {
+            writer.text(api::environments::LABEL, name);
+        }
         Ok(())
     });
 }

@@ -42,6 +42,7 @@ use self::store::side_labels::SideLabels;
 use crate::attributes::id_padding::padded;
 use crate::attributes::{KeyIndex, KeySet, Values, WantedKeys};
 use crate::histogram_kind::histogram_kind;
+use crate::labels::environment::Environment;
 use crate::labels::lane_key_encoding::{key_of_settings, write_raw};
 use crate::labels::relabelling::Relabelling;
 use crate::labels::{LabelLimits, ReservedNames, label_name};
@@ -61,6 +62,7 @@ const SPARE_QUEUE: &str = "queue.spare";
 /// The broker of the queue or the server of the database, for calls beyond `max_queues_and_databases`.
 const NODE_SERVER: &str = "node.server";
 const SPAN_NAME: &str = "span.name";
+const ENVIRONMENT: &str = "environment.name";
 /// The service that a saved client span has called, if more server spans can follow.
 const CONSUMED_BY: &str = "consumed.by";
 
@@ -96,6 +98,7 @@ pub struct ServiceGraphs {
 #[derive(Clone, Debug)]
 pub(crate) struct EdgeLabelling {
     dimensions: Vec<Dimension>,
+    environment: Environment,
     relabelling: Option<Relabelling>,
     limits: LabelLimits,
     has_prefix: bool,
@@ -167,6 +170,7 @@ impl ServiceGraphs {
                 server_label: label(&format!("server_{name}")),
             })
             .collect();
+        let environment = Environment::new(&config.registry, wanted);
         let peers = Peers::new(settings, wanted);
         let mut unknown_server_name = settings.unknown_server_name.clone();
         let unknown_node = (settings.count_unpaired_calls && !unknown_server_name.is_empty())
@@ -186,6 +190,7 @@ impl ServiceGraphs {
         let is_bounded = settings.max_queues_and_databases > 0;
         let sides_key = key_of_settings(&(
             &dimensions,
+            environment,
             &peers,
             &unknown_server_name,
             limits,
@@ -221,6 +226,7 @@ impl ServiceGraphs {
                 count_lost: settings.enable_unpaired_metrics,
                 settings_key: key_of_settings(&(
                     &dimensions,
+                    environment,
                     has_prefix,
                     has_virtual_node_label,
                     observed,
@@ -228,6 +234,7 @@ impl ServiceGraphs {
                     &settings.relabel_configs,
                 )),
                 labelling: EdgeLabelling {
+                    environment,
                     dimensions,
                     relabelling: Relabelling::new(&settings.relabel_configs, &config.registry),
                     limits,
@@ -261,6 +268,7 @@ impl ServiceGraphs {
         scratch.clear();
         scratch.extend_from_slice(&self.sides_key.to_bytes());
         write_raw(name, scratch);
+        self.rules.labelling.environment.write_key(values, scratch);
         for dimension in &self.rules.labelling.dimensions {
             write_raw(values.in_resource(dimension.key), scratch);
         }
@@ -335,16 +343,16 @@ impl ServiceGraphs {
         }
         let is_linked = self.rules.links && kind == kind::CONSUMER && span_links::has_any(*span);
         half.is_root = role == Role::Server && parent_span_id == [0; 8] && !is_linked;
-        // A filtered span still goes to the store. Otherwise its counterpart would look unpaired.
+        // A filtered span is matched like any other. Otherwise its neighbors would look unpaired.
         half.is_filtered = !self.filter.admits(span, values, memo);
         if !half.is_filtered {
             half.weight = self
                 .multiplier
                 .weight(span, values)
                 .or_one(is_weight_invalid);
-            self.write_side_key(span, (values, keys), resource, &mut half, scratch);
-            half.labels = self.hasher.key(scratch);
         }
+        self.write_side_key(span, (values, keys), resource, &mut half, scratch);
+        half.labels = self.hasher.key(scratch);
         if is_linked {
             Outcome::Linked(half)
         } else {

@@ -18,6 +18,7 @@ use crate::local_blocks::LocalBlocksConfig;
 use crate::query_metrics::QueryMetricConfig;
 use crate::registry::{HistogramMode, LimiterType, RegistryConfig, SpanNameSanitization};
 use crate::remote_write::{EndpointConfig, RemoteWriteHeaders};
+use crate::requests::RequestsConfig;
 use crate::service_graphs::ServiceGraphsConfig;
 use crate::span_metrics::SpanMetricsConfig;
 use crate::{TenantConfig, ignored_tempo_keys};
@@ -132,6 +133,9 @@ pub struct GeneratorDocument {
     /// Whether variable parts of span names are replaced by `<_>`: numbers, UUIDs, hashes, tokens,
     /// addresses and literals. Default: off.
     pub span_name_sanitization: SpanNameSanitization,
+    /// Whether series get the label `environment` from the resource attribute `deployment.environment.name` or
+    /// `deployment.environment`, and problems are judged for each environment. Default: false.
+    pub separate_environments: bool,
     /// Remote-write destinations of the tenant's samples. They replace all destinations of the
     /// weaker layers. Default: none.
     pub remote_write: Vec<EndpointConfig>,
@@ -160,6 +164,8 @@ pub struct ProcessorDocument {
     pub service_graphs: ServiceGraphsConfig,
     /// Settings of host info.
     pub host_info: HostInfoConfig,
+    /// Settings of request metrics.
+    pub requests: RequestsConfig,
     /// Settings of recent spans, which are stored for queries.
     pub local_blocks: LocalBlocksConfig,
     /// Counters that are calculated by TraceQL queries. They need the processor `local-blocks`. Default:
@@ -227,6 +233,7 @@ impl Default for ProcessorDocument {
             span_metrics: SpanMetricsConfig::default(),
             service_graphs: ServiceGraphsConfig::default(),
             host_info: HostInfoConfig::default(),
+            requests: RequestsConfig::default(),
             local_blocks: LocalBlocksConfig::default(),
             queries: Vec::new(),
             query_metrics_delay: QUERY_METRICS_DELAY,
@@ -256,6 +263,7 @@ impl Default for GeneratorDocument {
             native_histogram_min_reset_duration: Duration::from_secs(15 * 60),
             trace_id_label_name: "traceID".to_owned(),
             span_name_sanitization: SpanNameSanitization::Off,
+            separate_environments: false,
             remote_write: Vec::new(),
             remote_write_headers: RemoteWriteHeaders::default(),
             ring_size: None,
@@ -307,6 +315,7 @@ impl From<OverridesDocument> for TenantConfig {
                 trace_id_label_name: generator.trace_id_label_name,
                 max_cardinality_per_label: generator.max_cardinality_per_label,
                 span_name_sanitization: generator.span_name_sanitization,
+                separate_environments: generator.separate_environments,
             },
             ingestion_time_range_slack: generator.ingestion_time_range_slack,
             remote_write: generator.remote_write.into(),
@@ -314,6 +323,7 @@ impl From<OverridesDocument> for TenantConfig {
             span_metrics: generator.processor.span_metrics,
             service_graphs: generator.processor.service_graphs,
             host_info: generator.processor.host_info,
+            requests: generator.processor.requests,
             local_blocks: generator.processor.local_blocks,
             queries: generator.processor.queries.into(),
             query_metrics_delay: generator.processor.query_metrics_delay,

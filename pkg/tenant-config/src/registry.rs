@@ -65,6 +65,9 @@ pub struct RegistryConfig {
     /// addresses and literals. If your span names contain identifiers, try `dry_run` first:
     /// spanmill's own metrics then show how many series it would save. Default: off.
     pub span_name_sanitization: SpanNameSanitization,
+    /// Whether series get the label `environment` from the resource attribute `deployment.environment.name` or
+    /// `deployment.environment`, and problems are judged for each environment. Default: false.
+    pub separate_environments: bool,
 }
 
 impl Default for RegistryConfig {

@@ -5,7 +5,7 @@ use api::condition::{DeliveryState, HarmfulRules};
 use maud::{DOCTYPE, Markup, html};
 
 use crate::links::Link;
-use crate::{assets, attention};
+use crate::{assets, attention, environments};
 
 /// Takes the place of advice to switch on a processor that the tenant cannot get.
 pub const NOT_IN_PLAN: &str = "The plan does not include this.";
@@ -53,6 +53,8 @@ pub enum SpanAccess {
 pub struct Frame {
     /// The tenant whose data the page shows. Links to other pages keep it.
     pub tenant: Option<String>,
+    /// The only environment whose services are shown. Links keep it, too.
+    pub environment: Option<String>,
     /// Whether there can be several tenants, so that pages name theirs.
     pub has_tenants: bool,
     /// Whether the viewer may open the pages about all tenants.
@@ -120,9 +122,16 @@ impl Frame {
         self.forbidden_processors.iter().all(|it| *it != processor)
     }
 
-    /// A link to a page or path that keeps the tenant.
+    /// A link to a page or path that keeps the tenant and the environment.
     pub fn link(&self, path: &str) -> Link {
-        Link::to(path).with_some("tenant", self.named_tenant())
+        self.link_in(self.environment.as_deref(), path)
+    }
+
+    /// A link to a page in another environment, or in all.
+    pub(crate) fn link_in(&self, environment: Option<&str>, path: &str) -> Link {
+        Link::to(path)
+            .with_some("tenant", self.named_tenant())
+            .with_some("environment", environment)
     }
 
     /// Returns the tenant, unless there is only one.
@@ -130,17 +139,27 @@ impl Frame {
         self.tenant.as_deref().filter(|_| self.has_tenants)
     }
 
-    /// Renders the field with which a form keeps the tenant.
+    /// Renders the fields with which a form keeps the tenant and the environment.
     pub(crate) fn tenant_input(&self) -> Markup {
         html! {
             @if let Some(tenant) = self.named_tenant() { input type="hidden" name="tenant" value=(tenant); }
+            @if let Some(name) = &self.environment { input type="hidden" name="environment" value=(name); }
         }
     }
 
     /// Returns a link to a query over recent spans; `None` if the viewer cannot query any.
     pub(crate) fn query_link(&self, query: impl FnOnce() -> String) -> Option<Link> {
         let is_stored = self.spans == SpanAccess::Stored;
-        is_stored.then(|| self.link(Page::Query.path()).with("q", &query()))
+        let mut query = is_stored.then(query)?;
+        if let Some(name) = &self.environment {
+            // Prepared queries start with a conjunction about one service.
+            query = query.replacen(
+                "{ ",
+                &format!("{{ {} && ", environments::condition(name)),
+                1,
+            );
+        }
+        Some(self.link(Page::Query.path()).with("q", &query))
     }
 
     fn link_to(&self, page: Page) -> Link {
@@ -195,18 +214,23 @@ impl Frame {
                         }
                     }
                 }
-                (self.viewer())
+                (self.viewer(current))
             }
         };
         document(title, refresh_seconds, &header, content)
     }
 
-    /// Renders the tenant and the name of the signed-in viewer.
-    fn viewer(&self) -> Markup {
+    /// Renders the tenant, the environment and the name of the signed-in viewer.
+    fn viewer(&self, current: Option<Page>) -> Markup {
+        // The other pages are about the whole tenant.
+        let is_selective = matches!(current, Some(Page::Map | Page::Services));
         html! {
             div.viewer {
                 @if let Some(tenant) = self.named_tenant() {
                     span.tenant { "Tenant " a href=(Link::to("/choose-tenant")) { bdi { (tenant) } } }
+                }
+                @if let Some(name) = self.environment.as_ref().filter(|_| is_selective) {
+                    span.tenant { "Environment " a href=(self.link("/")) { bdi { (name) } } }
                 }
                 @if let Some(name) = &self.signed_in_as {
                     form method="post" action="/logout" {

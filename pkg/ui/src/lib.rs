@@ -15,6 +15,7 @@ pub mod chart;
 pub mod cluster;
 pub mod discards;
 mod elements;
+pub mod environments;
 pub mod format;
 pub mod frame;
 pub mod health;

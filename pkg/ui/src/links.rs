@@ -45,7 +45,7 @@ impl Link {
 pub(crate) fn why(frame: &Frame, problem: &Problem) -> Option<Link> {
     let until_ms = problem.until_ms.map(|until_ms| until_ms.to_string());
     let link = frame
-        .link("/why")
+        .link_in(problem.environment.as_deref(), "/why")
         .with("service", &problem.service)
         .with("kind", problem.kind.name())
         .with("since_ms", &problem.since_ms.to_string())

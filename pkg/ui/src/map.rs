@@ -69,6 +69,7 @@ pub fn page(frame: &Frame, response: &ServicesResponse, options: &MapOptions) ->
             (updated(response))
         }
         (partial_notice(frame, &response.missing))
+        (crate::environments::choice(frame, Page::Map, &response.verdict))
         div #map-notices data-live { (notices(frame, response, &whole)) }
         p.map-state #map-state data-live { (problems::line(frame, response, link)) }
         div #map-views data-live {
@@ -188,6 +189,8 @@ fn nothing(frame: &Frame, response: &ServicesResponse) -> Markup {
                 p { a href=(frame.link("/")) { "Show all services" } }
             } @else if !response.verdict.problems.is_empty() {
                 p { "All series have ended. " a href=(frame.link("/send")) { "Send traces" } }
+            } @else if frame.environment.is_some() {
+                p { "This environment has no series." }
             } @else if response.has_spans {
                 p { "Spans have arrived. Services appear here with the next update." }
             } @else {

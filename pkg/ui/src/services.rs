@@ -36,6 +36,7 @@ pub fn page(frame: &Frame, response: &ServicesResponse, sort: &str) -> String {
             h1 { "Services" }
             (name_filter(TABLE))
         }
+        (crate::environments::choice(frame, Page::Services, &response.verdict))
         div #(TABLE) data-live {
             (time_notices(frame, &response.time_rejections))
             @if response.services.is_empty() { (nothing(frame, response)) }
@@ -50,6 +51,8 @@ fn nothing(frame: &Frame, response: &ServicesResponse) -> Markup {
     html! {
         @if !response.has_spans {
             p.notice { "No spans have arrived yet. " a href=(frame.link("/send")) { "Send traces" } "." }
+        } @else if frame.environment.is_some() {
+            p.notice { "This environment has no series." }
         } @else if response.time_rejections.is_empty() {
             p.notice { "Spans have arrived. Their services appear with the next update, within 15 seconds." }
         }

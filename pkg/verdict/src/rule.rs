@@ -437,6 +437,7 @@ fn candidate(
         since_ms: input.timeline.start_of_last(first_bad + 1),
         until_ms: None,
         evidence: evidence::of_symptom(signal, symptom, is_felt),
+        environment: None,
         affected: reached.into_iter().skip(1).take(MAX_AFFECTED).collect(),
     };
     Some(described(problem, is_felt))

@@ -1,6 +1,9 @@
 //! Computes the activity of services, edges and endpoints from the label sets and counts in a
 //! tenant's registry.
 
+mod outside_caller;
+mod request_series;
+
 use std::collections::{HashMap, HashSet};
 
 use api::problems::Problem;
@@ -9,11 +12,14 @@ use model::Exemplar;
 use registry::{Baseline, Increase, MetricKind, Registry, Schema, TableId};
 use tenant_config::SpanMetricsConfig;
 
+use self::outside_caller::OutsideCaller;
 use super::edge_failures::{Calls, Edges, Sides, remove_refusals};
+use super::environments::is_in;
+use super::instances::instances;
 use super::queues::{MESSAGE, find_queues};
 use super::report::{
-    ActivityReport, EdgeActivity, EndpointActivity, InstanceActivity, Requests, ServiceActivity,
-    ServiceDetail, SpanMetricNames,
+    ActivityReport, EdgeActivity, EndpointActivity, Requests, ServiceActivity, ServiceDetail,
+    SpanMetricNames,
 };
 use super::request_shares::{Operations, Shares};
 use crate::TenantSeries;
@@ -23,7 +29,7 @@ pub(super) const MAX_SERVICES: usize = 2_000;
 /// The most edges in a report.
 const MAX_EDGES: usize = 10_000;
 /// The most endpoints, and the most instances, of a service.
-const MAX_ENDPOINTS: usize = 1_000;
+pub(super) const MAX_ENDPOINTS: usize = 1_000;
 /// Stands for the service or the endpoint that an overflow series does not name.
 pub(super) const OVERFLOW: &str = "(overflow)";
 
@@ -31,6 +37,7 @@ pub(super) const OVERFLOW: &str = "(overflow)";
 #[derive(Clone, Copy)]
 pub(super) struct SpanColumns {
     pub(super) calls: Option<usize>,
+    pub(super) failed: Option<usize>,
     pub(super) latency: Option<usize>,
     /// The number of units of the durations in a second.
     pub(super) per_second: f64,
@@ -48,6 +55,7 @@ pub(super) struct EdgeColumns {
 /// A request with an exemplar, which has its trace id.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TracedRequest<'a> {
+    pub(super) environment: Option<&'a str>,
     pub(super) service: &'a str,
     pub(super) endpoint: &'a str,
     pub(super) is_error: bool,
@@ -75,6 +83,7 @@ impl SpanColumns {
         let place = |name: &str| schema.metrics().position(|metric| metric.name == name);
         Self {
             calls: place(&names.calls),
+            failed: place(tenant_config::requests::FAILED),
             latency: place(&names.durations),
             per_second: names.unit.per_second(),
         }
@@ -115,7 +124,8 @@ pub(super) fn name_in<'a>(row: &Increase<'a>, label: &str) -> &'a str {
 
 /// Returns the tables whose counts a baseline copies.
 pub(super) fn tables(source: TenantSeries<'_>) -> Vec<&TableId> {
-    source.spans.into_iter().chain(source.edges).collect()
+    let all = [source.spans, source.requests, source.edges];
+    all.into_iter().flatten().collect()
 }
 
 /// Returns the activity since a baseline.
@@ -123,11 +133,13 @@ pub(super) fn read_report(
     source: TenantSeries<'_>,
     (operations, problems): (&Operations, &[Problem]),
     since: &Baseline,
+    environment: Option<&str>,
     detail: Option<&str>,
     now_ms: i64,
 ) -> ActivityReport {
     let registry = source.registry;
     let mut reader = Reader {
+        environment,
         registry,
         operations,
         settings: &source.config.span_metrics,
@@ -152,6 +164,7 @@ pub(super) fn read_report(
     if let Some(table) = source.spans {
         reader.read_spans(table, &names, detail.as_mut());
     }
+    reader.read_requests(source, detail.as_mut());
     if let Some(table) = source.edges {
         reader.read_edges(table);
         let is_service = |name: &str| reader.services.contains_key(name);
@@ -159,14 +172,15 @@ pub(super) fn read_report(
         remove_refusals(&mut reader.edges, &reader.sides, problems);
     }
     if let (Some(detail), Some(table)) = (&mut detail, source.target_info) {
-        detail.instances = instances(registry, table, &detail.name, now_ms);
+        detail.instances = instances(registry, table, environment, &detail.name, now_ms);
     }
     let mut report = reader.finish(detail);
     report.span_metric_names = names;
     report.has_span_metrics = source.spans.is_some();
+    report.has_request_metrics = source.requests.is_some();
     report.has_service_graphs = source.edges.is_some();
-    let both = source.spans.into_iter().chain(source.edges);
-    let mut metrics = both.flat_map(|table| table.schema().metrics());
+    let all = tables(source).into_iter();
+    let mut metrics = all.flat_map(|table| table.schema().metrics());
     report.has_classic_histograms = metrics.any(|metric| {
         let kind = &metric.kind;
         matches!(
@@ -185,19 +199,23 @@ pub(super) fn traced_requests(
     now_ms: i64,
     mut visit: impl FnMut(TracedRequest<'_>),
 ) {
-    let Some(table) = source.spans else {
-        return;
+    // Only span metrics have separate exemplars for failures.
+    let (table, settings) = match (source.spans, source.requests) {
+        (Some(table), _) => (table, &source.config.span_metrics),
+        (None, Some(table)) => (table, &source.config.requests.as_span_metrics()),
+        (None, None) => return,
     };
-    let names = SpanMetricNames::of(&source.config.span_metrics);
+    let names = SpanMetricNames::of(settings);
     let Some(latency) = SpanColumns::of(table.schema(), &names).latency else {
         return;
     };
     let registry = source.registry;
     registry.highest_exemplars(table, latency, now_ms, |labels, exemplar| {
         let service = labels.get(&names.service_label);
-        let shares = operations.shares(labels, &source.config.span_metrics);
-        if let Some(service) = service.filter(|_| shares.requests > 0.0) {
+        let shares = operations.shares(labels, settings);
+        if let Some(service) = service.filter(|_| shares.requests > 0.0 || source.spans.is_none()) {
             visit(TracedRequest {
+                environment: labels.get(api::environments::LABEL),
                 service,
                 endpoint: labels.get(&names.span_name_label).unwrap_or_default(),
                 is_error: shares.is_span_failed(),
@@ -213,6 +231,7 @@ pub(super) fn traced_requests(
 }
 
 struct Reader<'r> {
+    environment: Option<&'r str>,
     registry: &'r Registry,
     operations: &'r Operations,
     settings: &'r SpanMetricsConfig,
@@ -240,6 +259,9 @@ impl Reader<'_> {
         let mut endpoints: HashMap<(String, String), (Requests, bool)> = HashMap::new();
         let (registry, since, now_ms) = (self.registry, self.since, self.now_ms);
         registry.increases(table, since, now_ms, |row| {
+            if !is_in(self.environment, row.labels) {
+                return;
+            }
             self.include_start(&row);
             let name = name_in(&row, &names.service_label);
             let kind = row.labels.get("span_kind");
@@ -300,8 +322,12 @@ impl Reader<'_> {
 
     fn read_edges(&mut self, table: &TableId) {
         let columns = EdgeColumns::of(table.schema());
+        let mut outside = OutsideCaller::default();
         let (registry, since, now_ms) = (self.registry, self.since, self.now_ms);
         registry.increases(table, since, now_ms, |row| {
+            if !is_in(self.environment, row.labels) {
+                return;
+            }
             let (client, server) = (name_in(&row, "client"), name_in(&row, "server"));
             if client.is_empty() || server.is_empty() {
                 return;
@@ -317,6 +343,7 @@ impl Reader<'_> {
             // A system without spans of its own has only the durations that its client measured.
             let is_measured_by_client = match connection_type {
                 "database" => true,
+                "virtual_node" if outside.note(&row, columns, &self.services) => false,
                 "virtual_node" => self.services.contains_key(client),
                 // Only a queue has no durations of its own.
                 MESSAGE => columns.server_seconds.is_some_and(|it| row.sum(it) == 0.0),
@@ -343,6 +370,7 @@ impl Reader<'_> {
                 calls.unanswered += unanswered.max(0.0);
             }
         });
+        outside.separate(&mut self.edges, &self.services);
     }
 
     /// Extends the period back to the start of a series, if there is no baseline.
@@ -392,6 +420,7 @@ impl Reader<'_> {
         endpoints.for_each(|endpoint| endpoint.requests.scale(factor));
         ActivityReport {
             until_ms: self.now_ms,
+            environment: self.environment.map(str::to_owned),
             period_seconds,
             services,
             edges,
@@ -458,29 +487,4 @@ impl Reader<'_> {
         }
         self.edges = edges;
     }
-}
-
-/// Returns the processes of a service from `traces_target_info`. Its label `job` is
-/// `namespace/name`, or `name` without a namespace.
-fn instances(
-    registry: &Registry,
-    table: &TableId,
-    service: &str,
-    now_ms: i64,
-) -> Vec<InstanceActivity> {
-    let mut instances = Vec::new();
-    registry.increases(table, &Baseline::default(), now_ms, |row| {
-        let job = row.labels.get("job").unwrap_or_default();
-        let name = job.rsplit_once('/').map_or(job, |(_, name)| name);
-        if (job == service || name == service) && instances.len() < MAX_ENDPOINTS {
-            let label = |name| row.labels.get(name).unwrap_or_default().to_owned();
-            instances.push(InstanceActivity {
-                instance: label("instance"),
-                host: label("host_name"),
-            });
-        }
-    });
-    instances.sort();
-    instances.dedup();
-    instances
 }

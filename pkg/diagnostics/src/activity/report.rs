@@ -23,6 +23,9 @@ pub struct ActivityReport {
     /// The names of the tenant's span metrics.
     #[serde(default)]
     pub span_metric_names: SpanMetricNames,
+    /// Whether the tenant has the processor `requests`. Nodes of 0.2.0 do not send it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_request_metrics: bool,
     /// Whether the tenant has the processor `service-graphs`.
     pub has_service_graphs: bool,
     /// Whether durations have classic histograms. If not, they have only native ones.
@@ -47,6 +50,9 @@ pub struct ActivityReport {
     /// The label for the queries of the requested service. Nodes of 0.2.0 do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant_label: Option<TenantLabel>,
+    /// The requested environment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<String>,
     /// Details of the requested service.
     pub detail: Option<ServiceDetail>,
 }
@@ -329,6 +335,7 @@ impl ActivityReport {
         }
         self.tenant_label = self.tenant_label.take().or(other.tenant_label);
         self.has_span_metrics |= other.has_span_metrics;
+        self.has_request_metrics |= other.has_request_metrics;
         self.has_service_graphs |= other.has_service_graphs;
         self.has_classic_histograms |= other.has_classic_histograms;
         self.has_target_info |= other.has_target_info;

@@ -119,7 +119,7 @@ struct Tally {
 /// The operation, service, kind and status of a label set, by which its spans are tallied.
 #[derive(Clone, Copy, Debug, Default)]
 struct Keys {
-    /// The hash of its service, name, kind and status.
+    /// The hash of its environment, service, name, kind and status.
     operation: u64,
     service: u16,
     is_served: bool,
@@ -255,7 +255,11 @@ impl Keys {
             xxh3_64_with_seed(labels.get(label).unwrap_or_default().as_bytes(), seed)
         };
         let is_error = labels.get("status_code") == Some("STATUS_CODE_ERROR");
-        let service = hash(0, &settings.service_label);
+        let environment = labels.get(api::environments::LABEL);
+        let seed = environment.map_or(0, |name| xxh3_64_with_seed(name.as_bytes(), 0));
+        // The tallies of the processor `requests` must not mix with those of span metrics.
+        let seed = seed ^ u64::from(settings.calls_metric_name == tenant_config::requests::TOTAL);
+        let service = hash(seed, &settings.service_label);
         let name = hash(service ^ u64::from(is_error), &settings.span_name_label);
         // Without the label `span_kind`, all spans count.
         let kind = labels.get("span_kind");

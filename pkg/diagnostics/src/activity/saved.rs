@@ -1,7 +1,6 @@
 //! The activity in a tenant's state: the verdict with its usual values, and the last hour of each service. See
 //! docs/internals/formats.md.
 
-use std::collections::HashMap;
 use std::io::{self, BufRead, Write};
 
 use bytes::Bytes;
@@ -12,7 +11,8 @@ use telemetry::{Expected as _, error_chain};
 use verdict::Detector;
 
 use super::Activity;
-use super::last_hour::LastHour;
+use super::environments::Environments;
+use super::hours::Hours;
 use super::request_shares::Operations;
 use crate::TenantSeries;
 
@@ -48,22 +48,25 @@ impl Activity {
         put_bytes(&mut writer.records, HEADER);
         put_signed(&mut writer.records, recorded.viewed_ms.unwrap_or(0));
         recorded.detector.encode(&mut writer.records);
-        let mut hours: Vec<_> = recorded.hours.iter().collect();
-        hours.sort_by_key(|(service, _)| *service);
-        for (service, hour) in hours {
-            put_bytes(&mut writer.records, service.as_bytes());
-            hour.encode(&mut writer.records);
-        }
+        recorded.hours.encode(&mut writer.records);
         let mut rest = Vec::new();
         recorded.detector.encode_rest(&mut rest);
         if !rest.is_empty() {
             recorded.operations.encode(&mut rest);
         }
+        let mut blocks = vec![rest];
+        if recorded.environments.are_separate {
+            let mut block = Vec::new();
+            recorded.environments.encode(&mut block);
+            blocks.push(block);
+        } else {
+            blocks.retain(|block| !block.is_empty());
+        }
         drop(recorded);
-        // Version 0.1.0 reads only the first block.
-        if !rest.is_empty() {
+        // Version 0.1.0 reads only the first block, and 0.2.0 the first two.
+        for block in blocks {
             writer.write()?;
-            writer.records = rest;
+            writer.records = block;
         }
         writer.finish().map(Some)
     }
@@ -86,17 +89,16 @@ impl Activity {
             return Err(RestoreError::Foreign);
         }
         let viewed_ms = Some(fields.signed()?).filter(|viewed_ms| *viewed_ms > 0);
-        let (detector, mut hours) = (Detector::decode(&mut fields)?, HashMap::new());
-        while !fields.is_empty() {
-            hours.insert(fields.text()?.into(), LastHour::decode(&mut fields)?);
-        }
+        let (detector, hours) = (Detector::decode(&mut fields)?, Hours::decode(&mut fields)?);
         reader.next_block(&mut block)?;
         let mut fields = Fields::new(&block);
         let detector = detector.decode_rest(&mut fields)?;
         let operations = Operations::decode(&mut fields)?;
+        let are_separate = reader.next_block(&mut block)?;
+        let environments = Environments::decode(are_separate, &mut Fields::new(&block))?;
         let mut recorded = self.recorded.lock();
         (recorded.viewed_ms, recorded.detector, recorded.hours) = (viewed_ms, detector, hours);
-        recorded.operations = operations;
+        (recorded.operations, recorded.environments) = (operations, environments);
         if recorded.baselines.is_none() {
             recorded.start(source, &self.tallies, now_ms);
         }

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use model::LabelSet;
 use registry::{Baseline, Increase, LABEL_OVERFLOW};
 use verdict::{Connection, Counts, Detector, Period, Source, Timing};
 
@@ -10,10 +11,11 @@ use super::report::SpanMetricNames;
 use super::request_shares::{Operations, Shares};
 use crate::TenantSeries;
 
-/// Starts a period with all that was counted since a baseline.
+/// Starts a period with all that was counted since a baseline in the label sets that are the detector's own.
 pub(super) fn read(
     detector: &mut Detector,
     source: TenantSeries<'_>,
+    is_own: impl Fn(LabelSet<'_>) -> bool,
     operations: &mut Operations,
     since: &Baseline,
     now_ms: i64,
@@ -34,22 +36,52 @@ pub(super) fn read(
         let names = SpanMetricNames::of(spans);
         let columns = SpanColumns::of(table.schema(), &names);
         let add = |row: Increase<'_>| {
+            if !is_own(row.labels) {
+                return;
+            }
             let count = reader.count(&row, columns.calls.or(columns.latency));
             if count > 0.0 {
                 let shares = operations.count(row.labels, spans, count);
-                reader.add_spans(&row, count, shares, columns, &names);
+                reader.add_spans(&row, count, shares, &names);
+                if source.requests.is_none() {
+                    reader.add_requests(&row, count, shares, columns, &names);
+                }
+            }
+        };
+        source.registry.increases(table, since, now_ms, add);
+    }
+    let requests = &source.config.requests;
+    if let Some(table) = source.requests {
+        let settings = requests.as_span_metrics();
+        let names = SpanMetricNames::of(&settings);
+        let columns = SpanColumns::of(table.schema(), &names);
+        let add = |row: Increase<'_>| {
+            let count = reader.count(&row, columns.calls.filter(|_| is_own(row.labels)));
+            if count > 0.0 {
+                let tallied = operations.count(row.labels, &settings, count);
+                let shares = columns.exact_shares(&row, tallied);
+                if source.spans.is_none() {
+                    reader.add_spans(&row, count, shares, &names);
+                }
+                reader.add_requests(&row, count, shares, columns, &names);
             }
         };
         source.registry.increases(table, since, now_ms, add);
     }
     if let Some(table) = source.edges {
         let columns = EdgeColumns::of(table.schema());
-        let add = |row: Increase<'_>| reader.add_calls(&row, columns);
+        let add = |row: Increase<'_>| {
+            if is_own(row.labels) {
+                reader.add_calls(&row, columns);
+            }
+        };
         source.registry.increases(table, since, now_ms, add);
         reader.add_doubtful_calls();
     }
     let has_weights = spans.enable_tracestate_span_multiplier
         || graphs.enable_tracestate_span_multiplier
+        || requests.enable_tracestate_span_multiplier
+        || !requests.span_multiplier_key.is_empty()
         || !spans.span_multiplier_key.is_empty()
         || !graphs.span_multiplier_key.is_empty();
     // Series do not keep the number of sampled spans, but some bucket almost always has just one.
@@ -94,11 +126,10 @@ impl Reader<'_> {
         row: &Increase<'_>,
         count: f32,
         shares: Shares,
-        columns: SpanColumns,
         names: &SpanMetricNames,
     ) {
         let service = name(row, &names.service_label);
-        let mut counts = Counts {
+        let counts = Counts {
             requests: count,
             ..Counts::default()
         };
@@ -109,8 +140,22 @@ impl Reader<'_> {
             counts.with_unserved_spans(count * f32::from(!shares.is_served)),
         );
         self.note_outcomes(row, &service, count, shares);
+    }
+
+    fn add_requests(
+        &mut self,
+        row: &Increase<'_>,
+        count: f32,
+        shares: Shares,
+        columns: SpanColumns,
+        names: &SpanMetricNames,
+    ) {
         if shares.requests > 0.0 {
-            counts.requests *= shares.requests as f32;
+            let service = name(row, &names.service_label);
+            let mut counts = Counts {
+                requests: count * shares.requests as f32,
+                ..Counts::default()
+            };
             counts.failed = counts.requests * shares.failed as f32;
             self.detector.add(
                 Source::Requests {

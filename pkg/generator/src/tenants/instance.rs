@@ -358,11 +358,21 @@ impl Instance {
     }
 
     /// Returns the recent activity of the tenant's services, with details of the service `detail`.
-    pub(crate) fn activity(&self, detail: Option<&str>) -> ActivityReport {
+    pub(crate) fn activity_in(
+        &self,
+        environment: Option<&str>,
+        detail: Option<&str>,
+    ) -> ActivityReport {
         self.waiting_spans().expire();
         let (aggregator, now_ms) = (self.aggregator(), self.tenant_time().ms());
-        let mut report = self.activity.report(aggregator.series(), detail, now_ms);
+        let mut report = self
+            .activity
+            .report(aggregator.series(), environment, detail, now_ms);
         self.activity.namespaces.assign(&mut report.services);
+        if !aggregator.config.registry.separate_environments {
+            let seen = &self.activity.seen_environments;
+            report.verdict.mixed_environments = seen.several(self.clock.unix_millis());
+        }
         if self.is_catching_up() {
             report.note_catching_up();
         }

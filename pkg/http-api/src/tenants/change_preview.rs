@@ -285,6 +285,7 @@ fn shape_of_series(config: &TenantConfig) -> impl PartialEq {
         (
             registry.generate_native_histograms,
             registry.span_name_sanitization,
+            registry.separate_environments,
         ),
     )
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use api::attention::AttentionKind;
 use api::condition::{DeliveryState, HarmfulRules};
-use axum::extract::FromRequestParts;
+use api::services::ServicesResponse;
+use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
@@ -15,6 +16,7 @@ use server::authentication::{AllowedTenants, Permissions, Role, SignedIn};
 use ui::{Frame, SpanAccess};
 
 use super::{Ui, html_page, problem, render};
+use crate::services_api::EnvironmentQuery;
 use crate::tenants::ListQuery;
 
 /// Timeout for another node. A notice must not hold up its page.
@@ -45,6 +47,7 @@ pub(super) fn frame(ui: &Ui, request: &Parts) -> Frame {
     let is_operator = access.is_none_or(|access| access.is_staff());
     Frame {
         tenant: None,
+        environment: None,
         reached_limits: Vec::new(),
         token_problems: Vec::new(),
         harmful_rules: Vec::new(),
@@ -80,6 +83,9 @@ impl FromRequestParts<Ui> for Viewer {
             return Err(choice(ui, request, next.map_or("/", |next| next.as_str())).await);
         };
         frame.tenant = Some(tenant.to_string());
+        if let Ok(query) = Query::<EnvironmentQuery>::try_from_uri(&request.uri) {
+            frame.environment = query.selected().map(str::to_owned);
+        }
         let config = ui.overrides.for_tenant(&tenant);
         let forbidden = Processor::ALL.into_iter().filter(|it| !config.allows(*it));
         frame.forbidden_processors = forbidden.map(Processor::name).collect();
@@ -114,6 +120,12 @@ impl FromRequestParts<Ui> for Viewer {
 }
 
 impl Viewer {
+    /// Returns the services in the viewer's environment.
+    pub(super) async fn services(&self, ui: &Ui) -> ServicesResponse {
+        let environment = self.frame.environment.as_deref();
+        ui.services.map_in(&self.tenant, environment).await
+    }
+
     /// Renders a page in the viewer's frame.
     pub(super) fn render(&self, page: impl FnOnce(&Frame) -> String) -> Response {
         render(&self.headers, page(&self.frame))

@@ -5,12 +5,14 @@
 //! once instead of after the staleness period.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
+use api::environments;
 use model::LabelSet;
 use registry::LabelChange;
 
 /// The labels that the series of a table can have.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct PossibleLabels {
     /// Label names that can occur; `None` if any can, through resource attributes or relabelling.
     pub(crate) names: Option<BTreeSet<String>>,
@@ -20,6 +22,23 @@ pub struct PossibleLabels {
     pub(crate) excluded: BTreeSet<String>,
     /// A label with a fixed set of values.
     pub(crate) fixed_values: Option<(&'static str, BTreeSet<String>)>,
+    /// Whether the label `environment` can occur; `None` if the other fields decide.
+    pub(crate) has_environment: Option<bool>,
+}
+
+/// Saved states have a hash of this text, so it must stay the same for tenants without environments.
+impl fmt::Debug for PossibleLabels {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = formatter.debug_struct("PossibleLabels");
+        text.field("names", &self.names)
+            .field("required", &self.required)
+            .field("excluded", &self.excluded)
+            .field("fixed_values", &self.fixed_values);
+        if self.has_environment == Some(true) {
+            text.field("has_environment", &true);
+        }
+        text.finish()
+    }
 }
 
 impl PossibleLabels {
@@ -37,6 +56,7 @@ impl PossibleLabels {
             labels.get(name).is_none_or(|value| values.contains(value))
         });
         has_possible_value
+            && (self.has_environment != Some(false) || labels.get(environments::LABEL).is_none())
             && labels.iter().all(|(name, _)| is_possible(name))
             && self.required.iter().all(|name| labels.get(name).is_some())
     }
@@ -48,6 +68,9 @@ impl PossibleLabels {
             (None, _) | (_, None) => Vec::new(),
         };
         added.extend(before.excluded.difference(&self.excluded).cloned());
+        if self.has_environment == Some(true) && before.has_environment != Some(true) {
+            added.push(environments::LABEL.to_owned());
+        }
         LabelChange { added }
     }
 }

@@ -109,6 +109,8 @@ impl ServiceGraphs {
             .shared_by_client_and_server([client, server])
             .keeping_kind(connection_type)
             .counting_failures_in("traces_service_graph_request_failed_total");
+        let labelling = &self.rules.labelling;
+        let schema = labelling.environment.keep_in(schema, labelling.limits);
         let status = StatusLabel {
             name: self.rules.has_failed_label.then_some("failed"),
             failure: "true",
@@ -137,6 +139,7 @@ impl ServiceGraphs {
             .map(cut)
             .into_iter()
             .chain(virtual_node)
+            .chain(self.rules.labelling.environment.label().map(cut))
             .chain(self.rules.has_failed_label.then(|| cut("failed")))
             .chain(
                 self.rules

@@ -6,6 +6,7 @@ use registry::{InvalidLabels, Metric, Schema};
 use tenant_config::{IntrinsicDimensions, RegistryConfig, SpanMetricsConfig, SpanNameSanitization};
 
 use crate::attributes::{KeyIndex, Values, WantedKeys, WholeResource};
+use crate::labels::environment::Environment;
 use crate::labels::lane_key_encoding::{write_bytes, write_raw};
 use crate::labels::otlp_enum_names;
 use crate::labels::possible_labels::PossibleLabels;
@@ -39,6 +40,7 @@ pub(super) struct Dimensions {
     prefers_span: bool,
     attributes: Vec<Attribute>,
     mappings: Vec<Mapping>,
+    environment: Environment,
     target: Option<Target>,
     relabelling: Option<Relabelling>,
     /// `None` unless relabelling reads resource attributes.
@@ -132,6 +134,7 @@ impl Dimensions {
                     },
                 })
                 .collect(),
+            environment: Environment::new(registry, wanted),
             target: (settings.enable_target_info || settings.enable_job_label)
                 .then(|| Target::new(wanted, settings.has_instance_label())),
             relabelling,
@@ -179,6 +182,7 @@ impl Dimensions {
                     .chain(instance)
                     .chain(attributes)
                     .chain(mapped)
+                    .chain(self.environment.label().map(cut))
                     .collect(),
             ),
             required: required.into_iter().collect(),
@@ -192,6 +196,7 @@ impl Dimensions {
         if self.intrinsic.service {
             schema = schema.shared_by_service(limits.name(&self.service_label));
         }
+        schema = self.environment.keep_in(schema, limits);
         if self.intrinsic.span_kind {
             schema = schema.keeping_kind(limits.name("span_kind"));
         }
@@ -226,6 +231,7 @@ impl Dimensions {
         for key in self.attribute_keys() {
             write_raw(values.in_resource(key), out);
         }
+        self.environment.write_key(values, out);
         if let Some(whole) = self.whole_resource {
             write_raw(values.in_resource(whole.hash), out);
         }
@@ -338,6 +344,7 @@ impl Dimensions {
                 MappedValue::First => writer.first(&mapping.label, sources)?,
             }
         }
+        self.environment.write_label(values, &mut writer);
         if let Some(target) = &self.target {
             target.write_labels(values, &mut writer)?;
         }

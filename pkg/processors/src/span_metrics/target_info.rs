@@ -9,7 +9,7 @@ use super::dimensions::intrinsic_labels;
 use crate::labels::lane_key_encoding::key_of_settings;
 use crate::labels::possible_labels::PossibleLabels;
 use crate::labels::relabelling::Relabelling;
-use crate::labels::{LabelLimits, LabelWriter, ReservedNames, label_name};
+use crate::labels::{LabelLimits, LabelWriter, ReservedNames, environment_of, label_name};
 
 /// The attributes that make up the labels `job` and `instance`.
 const IDENTITY: [&[u8]; 3] = [
@@ -24,6 +24,8 @@ pub(crate) struct TargetInfo {
     name: String,
     /// Whether series have the label `instance`.
     has_instance: bool,
+    /// The label of `separate_environments`, if that is on.
+    environment_label: Option<&'static str>,
     /// The only attributes that become labels; empty if all do.
     included: Vec<String>,
     excluded: Vec<Vec<u8>>,
@@ -54,6 +56,7 @@ impl TargetInfo {
         Self {
             settings_key: key_of_settings(&(
                 settings.enable_instance_label,
+                registry.separate_environments,
                 &settings.resource_metrics_key_attributes,
                 &excluded,
                 &settings.target_info_relabel_configs,
@@ -62,6 +65,9 @@ impl TargetInfo {
             )),
             name: settings.target_info_metric_name.clone(),
             has_instance: settings.has_instance_label(),
+            environment_label: registry
+                .separate_environments
+                .then_some(api::environments::LABEL),
             included: settings.resource_metrics_key_attributes.clone(),
             excluded,
             reserved,
@@ -79,6 +85,7 @@ impl TargetInfo {
             kind: MetricKind::Gauge,
             sparse: false,
         }])
+        .describing_processes(&["instance", "job", "environment"])
         .shared_by_service("job")
     }
 
@@ -90,12 +97,17 @@ impl TargetInfo {
         }
         let excluded = self.excluded.iter().map(|key| self.label(key));
         let instance = (!self.has_instance).then(|| self.limits.name("instance").to_owned());
+        let excluded = excluded.filter(|name| Some(name.as_str()) != self.environment_label);
         let excluded = excluded.chain(instance).collect();
         let included = self.included.iter().map(|key| self.label(key.as_bytes()));
-        let identity = ["job", "instance"].map(|name| self.limits.name(name).to_owned());
+        let identity = ["job", "instance"]
+            .into_iter()
+            .chain(self.environment_label);
+        let identity = identity.map(|name| self.limits.name(name).to_owned());
         PossibleLabels {
             names: (!self.included.is_empty()).then(|| included.chain(identity).collect()),
             excluded,
+            has_environment: self.environment_label.map(|_| true),
             ..PossibleLabels::default()
         }
     }
@@ -147,6 +159,11 @@ impl TargetInfo {
                 let label = self.label(attribute.key);
                 attributes += usize::from(writer.value(&label, Some(attribute.value)).is_ok());
             }
+        }
+        if let Some(label) = self.environment_label
+            && let Some(name) = environment_of(resource_spans)
+        {
+            writer.text(label, name);
         }
         writer.job(identity.namespace, identity.name)?;
         if self.has_instance {

@@ -24,6 +24,7 @@ pub(crate) fn line(
         html! {
             @if problem.service.is_empty() { (name("")) }
             @else { a href=(link(node_of(problem, response))) { (name(&problem.service)) } }
+            (environment(frame, problem))
         }
     };
     let named = |service: &str| html! { a href=(link(service)) { (name(service)) } };
@@ -84,11 +85,13 @@ pub(super) fn last_hour(frame: &Frame, response: &ServicesResponse) -> Markup {
 
 fn row(frame: &Frame, problem: &Problem, response: &ServicesResponse) -> Markup {
     let service = &problem.service;
+    let page = frame.link_in(problem.environment.as_deref(), "/service");
     html! {
         tr {
             th scope="row" {
                 @if service.is_empty() { (name(service)) }
-                @else { a href=(frame.link("/service").with("name", node_of(problem, response))) { (name(service)) } }
+                @else { a href=(page.with("name", node_of(problem, response))) { (name(service)) } }
+                (environment(frame, problem))
             }
             td data-head="Problem" { (problem.kind.name()) (why(frame, problem, response)) }
             td data-head="Start" { (time_of_day(problem.since_ms)) }
@@ -97,6 +100,13 @@ fn row(frame: &Frame, problem: &Problem, response: &ServicesResponse) -> Markup 
             }
             td.sentence data-head="Evidence" { bdi { (problem.evidence) } }
         }
+    }
+}
+
+/// Renders the environment of a problem, with a link to its map.
+fn environment(frame: &Frame, problem: &Problem) -> Markup {
+    html! {
+        @if let Some(own) = &problem.environment { " in " a href=(frame.link_in(Some(own), "/")) { (name(own)) } }
     }
 }
 

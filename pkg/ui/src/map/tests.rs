@@ -60,6 +60,7 @@ fn add_problem(
         service: service.to_owned(),
         kind,
         evidence: format!("numbers of {service}"),
+        environment: None,
         affected: affected.iter().map(|name| (*name).to_owned()).collect(),
         ..Problem::default()
     });

@@ -237,6 +237,7 @@ fn problem(fields: &mut Fields<'_>) -> Result<Problem, FieldError> {
         since_ms: fields.signed()?,
         until_ms: Some(fields.signed()?).filter(|until_ms| *until_ms != 0),
         evidence: fields.text()?.to_owned(),
+        environment: None,
         affected: list(fields, |fields| fields.text().map(str::to_owned))?,
     })
 }

@@ -94,6 +94,7 @@ fn ended_problem_is_listed_for_an_hour() {
         since_ms: 150_000,
         until_ms: Some(510_000),
         evidence: "400 requests to pay took 1.0 s on average, usually 100 ms".to_owned(),
+        environment: None,
         affected: Vec::new(),
     };
     assert_eq!(detector.verdict.ended, [want]);

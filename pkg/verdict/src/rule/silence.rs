@@ -163,6 +163,7 @@ fn of_backend(node: &Node<'_>, graph: &Graph<'_>, input: &Input<'_>) -> Option<C
     let problem = Problem {
         kind: ProblemKind::Down,
         evidence: evidence::of_backend(proxy, errors),
+        environment: None,
         affected: reached.into_iter().skip(1).take(MAX_AFFECTED).collect(),
         ..problem(node.name, "spans", &[spans], input)
     };

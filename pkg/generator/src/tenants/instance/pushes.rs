@@ -110,6 +110,13 @@ impl Instance {
                         |index, labels| read.write_span_labels(index, labels),
                         &config.span_metrics,
                     );
+                    if let Some(requests) = &aggregator.processors.requests {
+                        tallies.add(
+                            read.classified_requests(),
+                            |index, labels| read.write_request_labels(index, labels).is_ok(),
+                            requests.settings(),
+                        );
+                    }
                     let late = api::processors::DiscardReason::OutsideMetricsIngestionSlack;
                     tallies.note_late_spans(read.ledger.discarded.of(late));
                 }
@@ -119,6 +126,11 @@ impl Instance {
         if read.has_new_keys {
             self.activity.namespaces.learn(&push.request);
         }
+        let resources = otlp::Request::new(&push.request).resource_spans();
+        let names = resources
+            .map_while(Result::ok)
+            .filter_map(processors::labels::environment_of);
+        self.activity.seen_environments.sample(names, now_ms);
         if let Some(stored) = read.stored_spans() {
             read.ledger[ProcessorKind::LocalBlocks] = stored.store(|summary| {
                 self.span_store.as_ref().is_some_and(|store| {

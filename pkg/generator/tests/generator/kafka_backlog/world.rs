@@ -182,7 +182,7 @@ impl World {
     pub(super) fn activity(&self) -> Option<ActivityReport> {
         self.node()
             .generator
-            .activity(&TenantId::parse("a").unwrap(), None)
+            .activity(&TenantId::parse("a").unwrap(), None, None)
     }
 
     /// Returns its delay in seconds.

@@ -56,6 +56,7 @@ pub(in super::super) struct Parameters {
 struct Inquiry<'a> {
     reader: Reader<'a>,
     service: &'a str,
+    environment: Option<&'a str>,
     kind: ProblemKind,
     during: Window,
     before: Window,
@@ -89,7 +90,7 @@ pub(in super::super) async fn page(
                     since_ms in the past and before until_ms. Open a problem from the map.";
         return problem(&viewer.frame, StatusCode::BAD_REQUEST, "No problem", text);
     };
-    let map = ui.services.map(&viewer.tenant).await;
+    let map = viewer.services(&ui).await;
     let current = map.verdict.problems.iter().chain(&map.verdict.notices);
     let mut listed = current.chain(&map.verdict.ended);
     let listed = listed.find(|listed| {
@@ -119,6 +120,7 @@ pub(in super::super) async fn page(
         let mut inquiry = Inquiry {
             reader: Reader::new(&ui.queries, &viewer.tenant, &viewer.frame),
             service: &asked.service,
+            environment: viewer.frame.environment.as_deref(),
             kind: asked.kind,
             during: (since.max(end.saturating_sub(DURING_SECONDS)), end),
             before: (before_end.saturating_sub(BEFORE_SECONDS), before_end),
@@ -239,11 +241,13 @@ impl Inquiry<'_> {
 
     /// Shows what has stopped, and what happened last.
     async fn explain_silence(&mut self) -> Findings {
-        let spans = Spans::of(self.service).all();
+        let spans = Spans::of(self.service).within(self.environment).all();
         let period = self.around_start();
         let errors = self
             .errors(
-                &Spans::of(self.service).with(&ERROR.to_string()),
+                &Spans::of(self.service)
+                    .within(self.environment)
+                    .with(&ERROR.to_string()),
                 period,
                 None,
             )
@@ -267,17 +271,18 @@ impl Inquiry<'_> {
     /// Returns the origin's own requests, unless its callers see much more of the problem: it has no
     /// spans, is down or hangs, or the network is slow.
     async fn clearer_side(&mut self, map: &ServicesResponse, peer_attributes: &[String]) -> Side {
-        let answered = selectors::answered_calls(self.service);
+        let answered = selectors::answered_calls(self.service, self.environment);
         let answered = self
             .reader
             .search(answered, self.around_start(), TARGET_TRACES)
             .await;
-        let calls = Spans::calls_to(self.service, &answered, map, peer_attributes);
+        let calls =
+            Spans::calls_to(self.service, &answered, map, peer_attributes).within(self.environment);
         let calls = self.side(Basis::Calls, calls).await;
         if self.kind == ProblemKind::Down {
             return calls;
         }
-        let requests = Spans::requests_of(self.service);
+        let requests = Spans::requests_of(self.service).within(self.environment);
         let requests = self.side(Basis::Requests, requests).await;
         let weight = |side: &Side, factor: u64| {
             let bad = total(&side.bad);

@@ -15,8 +15,8 @@ use crate::service_graphs::read::half_edge::{HalfEdge, Role};
 use crate::service_graphs::rules::EdgeRules;
 use crate::service_graphs::store::side_labels::SharedLabels;
 use crate::service_graphs::{
-    DATABASE, NODE_SERVER, OTHER_NODE, PEER, QUEUE, ResourceSide, SERVICE, SPAN_NAME, SPARE_QUEUE,
-    ServiceGraphs,
+    DATABASE, ENVIRONMENT, NODE_SERVER, OTHER_NODE, PEER, QUEUE, ResourceSide, SERVICE, SPAN_NAME,
+    SPARE_QUEUE, ServiceGraphs,
 };
 
 /// The node for a queue that no attribute names.
@@ -129,6 +129,9 @@ impl ServiceGraphs {
         };
         let mut writer = LabelWriter::new(labels, limits);
         writer.value(SERVICE, values.in_resource(self.service_name))?;
+        if let Some(name) = self.rules.labelling.environment.of(values) {
+            writer.text(ENVIRONMENT, name);
+        }
         for dimension in &self.rules.labelling.dimensions {
             writer.value(&dimension.label, values.dimension(dimension.key))?;
         }
@@ -220,6 +223,16 @@ impl EdgeRules {
                     &dimension.label,
                     if server.is_empty() { &client } else { &server },
                 );
+            }
+        }
+        if let Some(label) = self.labelling.environment.label() {
+            // The caller comes first, so that calls stay in their series when the server stops answering.
+            let mut names = [of(&edge.client, ENVIRONMENT), of_server(ENVIRONMENT)];
+            if edge.connection == Connection::FromQueue {
+                names.reverse();
+            }
+            if let Some(name) = names.iter().find(|name| !name.is_empty()) {
+                writer.text(label, name);
             }
         }
         let mut client = of(&edge.client, SERVICE);

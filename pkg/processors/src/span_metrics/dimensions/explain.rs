@@ -99,6 +99,10 @@ impl Dimensions {
             );
             add(name, &mapping.label, found);
         }
+        if let Some(label) = self.environment.label() {
+            let name = self.environment.of(values).map(|name| format!("{name:?}"));
+            add("separate_environments".to_owned(), label, name);
+        }
         if let Some(target) = &self.target {
             let name = values.in_resource(target.name).map(shown);
             let source = "target: service.namespace/service.name".to_owned();

@@ -30,7 +30,7 @@ const FREQUENT: usize = 15;
 const VARIED: &[(&str, &str)] = &[
     (
         "processors",
-        r#"[[], ["span-metrics"], ["span-metrics-count", "host-info"], ["span-metrics-latency", "service-graphs"], ["span-metrics", "service-graphs", "problems"]]"#,
+        r#"[[], ["span-metrics"], ["span-metrics-count", "host-info"], ["span-metrics-latency", "service-graphs"], ["span-metrics", "service-graphs", "problems"], ["span-metrics", "service-graphs", "requests"]]"#,
     ),
     ("generate_native_histograms", r#"["native", "both"]"#),
     ("max_active_series", "[60, 200, 900]"),
@@ -64,6 +64,7 @@ const VARIED: &[(&str, &str)] = &[
     ("native_histogram_max_bucket_number", "[0, 1]"),
     ("native_histogram_min_reset_duration", r#"["1h"]"#),
     ("span_name_sanitization", r#"["enabled", "dry_run"]"#),
+    ("separate_environments", "[true]"),
     ("stale_on_shutdown", "[true]"),
     ("disable_collection", "[true]"),
     ("remote_write", "[[]]"),
@@ -170,8 +171,13 @@ const WITHOUT_EFFECT: &[&str] = &[
     "graphs.workers",
 ];
 
-/// Settings of series that come from recent spans, which the model lacks.
-const NOT_MODELLED: &[&str] = &["processor.queries", "processor.query_metrics_delay"];
+/// Settings of series that come from recent spans, which the model lacks, and of `requests`, which applies them with
+/// the code of span metrics.
+const NOT_MODELLED: &[&str] = &[
+    "processor.queries",
+    "processor.query_metrics_delay",
+    "processor.requests",
+];
 
 /// A new value for a setting of [`VARIED`].
 #[derive(Clone, Copy)]

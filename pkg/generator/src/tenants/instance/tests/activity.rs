@@ -1,5 +1,7 @@
 //! The activity and the problems that `diagnostics` finds in the series of a real instance.
 
+mod environments;
+mod outside_caller;
 mod requests;
 mod shop;
 mod verdicts;
@@ -32,6 +34,12 @@ struct Tenant {
     instance: Instance,
     clock: Clock,
     pushes: u64,
+}
+
+impl Instance {
+    fn activity(&self, detail: Option<&str>) -> ActivityReport {
+        self.activity_in(None, detail)
+    }
 }
 
 impl Tenant {

@@ -108,6 +108,14 @@ impl Spans {
         }
     }
 
+    /// Leaves only the spans of an environment, if one is given.
+    pub(super) fn within(self, environment: Option<&str>) -> Self {
+        match environment {
+            Some(name) => self.narrowed(&ui::environments::condition(name)),
+            None => self,
+        }
+    }
+
     /// Adds a condition. One with `||` needs parentheses.
     pub(super) fn narrowed(&self, condition: &str) -> Self {
         Self {
@@ -148,14 +156,14 @@ pub(super) fn roots(spans: &str) -> String {
 }
 
 /// Returns a search for the client spans that a service has answered, with their targets.
-pub(super) fn answered_calls(service: &str) -> String {
+pub(super) fn answered_calls(service: &str, environment: Option<&str>) -> String {
     let keys = HOSTS
         .iter()
         .chain(&PORTS)
         .chain(&URLS)
         .chain(&["rpc.method"]);
     let fields: Vec<_> = keys.map(|key| attribute("span", key)).collect();
-    let served = Spans::of(service).with("kind = server");
+    let served = Spans::of(service).within(environment).with("kind = server");
     format!(
         "{served} < {{ kind = client }} | select(name, {SERVICE}, {})",
         fields.join(", ")

@@ -129,14 +129,16 @@ impl Inquiry<'_> {
 
     /// Lists the instances that sent spans before the problem.
     pub(super) async fn instances(&mut self) -> Table {
-        let spans = Spans::of(self.service).all();
+        let spans = Spans::of(self.service).within(self.environment).all();
         self.rates(Topic::Instances, &spans, &INSTANCES, &[SERVICE, VERSION])
             .await
     }
 
     /// Lists the endpoints that had requests before the problem.
     pub(super) async fn stopped_endpoints(&mut self) -> Table {
-        let spans = Spans::requests_of(self.service).all();
+        let spans = Spans::requests_of(self.service)
+            .within(self.environment)
+            .all();
         self.rates(Topic::StoppedEndpoints, &spans, &["name"], &[SERVICE])
             .await
     }
