@@ -12,6 +12,7 @@ mod grafana;
 mod jaeger_monitor;
 mod operators;
 mod public_queries;
+mod requests;
 mod services;
 mod shop;
 

@@ -24,6 +24,8 @@ fn the_shop_is_at_one_address_until_the_demo_is_ended() -> anyhow::Result<()> {
                 &[("client", "checkout")],
             );
             ensure!(calls > 0.0, "none yet");
+            let requests = series.sum("traces_requests_total", &[("service", "checkout")]);
+            ensure!(requests > 0.0, "no requests yet");
             Ok(())
         })
         .await?;

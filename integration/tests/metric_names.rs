@@ -202,8 +202,9 @@ async fn pages_and_red_read_renamed_metrics_in_milliseconds() -> anyhow::Result<
     );
     assert_eq!(service["endpoints"][0]["name"], "GET");
     let served = r#"service_name="cart", span_kind=~"SPAN_KIND_SERVER|SPAN_KIND_CONSUMER""#;
+    let copied = service["queries"][2]["promql"].as_str().unwrap_or_default();
     assert_eq!(
-        service["queries"][2]["promql"],
+        copied.lines().last().unwrap_or_default(),
         format!(
             "histogram_quantile(0.95, sum by (le) (rate(traces_spanmetrics_t_bucket{{{served}}}[1m]))) \
              / 1000"

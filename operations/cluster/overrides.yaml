@@ -9,7 +9,7 @@ plans:
   pro:
     metrics_generator:
       # local-blocks stores traces, so only this plan can search them.
-      processors: [span-metrics, service-graphs, local-blocks]
+      processors: [requests, span-metrics, service-graphs, local-blocks]
       max_active_series: 100000
 
 overrides:

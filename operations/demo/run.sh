@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Starts spanmill with its defaults, and spangen, which sends the traces of a small web shop in which
+# Starts spanmill, and spangen, which sends the traces of a small web shop in which
 # something breaks every few minutes. Ctrl-C stops both and removes their data.
 #
 # SPANMILL_BIN_DIR is the directory of spanmill and spangen.
@@ -10,7 +10,7 @@ set -m
 binaries=${SPANMILL_BIN_DIR:?must be the directory of spanmill and spangen}
 binaries=$(cd "$binaries" && pwd)
 page=http://127.0.0.1:3200/
-shop=$(cd "$(dirname "$0")" && pwd)/shop.yaml
+demo=$(cd "$(dirname "$0")" && pwd)
 # In seconds. The verdict needs two and a half healthy minutes. An incident lasts half of the interval.
 first=160 interval=180
 # In the order of the incidents in shop.yaml.
@@ -44,7 +44,7 @@ fail() { # WHAT LOG
 }
 
 cd "$directory"
-"$binaries/spanmill" >spanmill.out 2>spanmill.log &
+"$binaries/spanmill" --config.file="$demo/spanmill.yaml" >spanmill.out 2>spanmill.log &
 spanmill=$!
 until grep -q '^ready$' spanmill.out; do
   if ! kill -0 "$spanmill" 2>/dev/null; then
@@ -55,7 +55,7 @@ until grep -q '^ready$' spanmill.out; do
   sleep 0.1
 done
 grep -e '^This is a quick build' -e '^Recent spans are stored' spanmill.out || true
-"$binaries/spangen" --topology "$shop" --first-incident "${first}s" --incidents "${interval}s" \
+"$binaries/spangen" --topology "$demo/shop.yaml" --first-incident "${first}s" --incidents "${interval}s" \
   --quiet >spangen.log 2>&1 &
 spangen=$!
 

@@ -20,7 +20,7 @@ async fn generated_files_are_current() -> anyhow::Result<()> {
 async fn dashboards_match_the_schemas_of_grafana() -> anyhow::Result<()> {
     let directory = operations("grafana/dashboards");
     let printed = python::run(CHECK, &[directory.to_str().unwrap()]).await?;
-    ensure!(printed.starts_with("7 dashboards"), "{printed}");
+    ensure!(printed.starts_with("8 dashboards"), "{printed}");
     Ok(())
 }
 

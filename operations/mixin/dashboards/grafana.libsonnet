@@ -113,12 +113,13 @@ local thresholds(limits) = {
   height(height):: { gridPos+: { h: height } },
   whenEmpty(text):: { fieldConfig+: { defaults+: { noValue: text } } },
   links(links):: { fieldConfig+: { defaults+: { links: links } } },
-  // Shows the exemplars of a histogram that is in seconds if `perSecond` is 1, in milliseconds if it is
+  // Shows the exemplars of the first query.
+  exemplars:: { targets: [super.targets[0] { exemplar: true }] + super.targets[1:] },
+  // Sets the unit for a histogram that is in seconds if `perSecond` is 1, in milliseconds if it is
   // 1000. Exemplars cannot be scaled by a query, so the unit of the axis comes from a query instead.
-  exemplars(perSecond):: {
+  durationUnit(perSecond):: {
     local unit(name, value) = 'label_replace(vector(%s) == %d, "unit", "%s", "", "")' % [perSecond, value, name],
-    targets: [super.targets[0] { exemplar: true }] + super.targets[1:]
-             + [rows(unit('s', 1) + ' or ' + unit('ms', 1000)) { refId: 'unit' }],
+    targets+: [rows(unit('s', 1) + ' or ' + unit('ms', 1000)) { refId: 'unit' }],
     transformations: [{ id: 'configFromData', options: {
       configRefId: 'unit',
       applyTo: { id: 'byType', options: 'number' },

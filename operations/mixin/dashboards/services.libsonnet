@@ -137,7 +137,7 @@ function(config)
       null,
       [panel + g.links(link('__field.labels.service')) for panel in topGraphs('services', '{{service}}', queries(interval), named)] + [
         g.graph('Problems', 'The services where problems start. Needs the processor `problems`.', 'none', [
-          ['{{service}} {{kind}}', 'max by (service, kind) (traces_problem{%s})' % tenant],
+          ['{{service}} {{kind}} {{environment}}', 'max by (environment, service, kind) (traces_problem{%s})' % tenant],
         ]) + g.whenEmpty('No problems, or the processor is off') + g.links(link('__field.labels.service')) + g.width(24) + g.height(5),
         g.table(
           'Services',
@@ -170,7 +170,7 @@ function(config)
           ['99th percentile', whole.duration('0.99')],
           ['95th percentile', whole.duration('0.95')],
           ['median', whole.duration('0.5')],
-        ]) + g.exemplars('$per_second'),
+        ]) + g.exemplars + g.durationUnit('$per_second'),
       ]],
       ['Endpoints', topGraphs('endpoints', '{{span_name}}', queries(['$name_label'], interval), named) + [
         g.table('Endpoints', 'Values over the whole time range, by span name.', [{ label: 'span_name', title: 'Endpoint' }], columns(queries(['$name_label'], range), named)),
@@ -221,4 +221,54 @@ function(config)
       ),
     ]]]);
 
-  [services, service, graph]
+  // The processor `requests`. Its names are fixed, and each of its series has a counter of failures.
+  local requests =
+    local scope = tenant + ', environment=~"$environment"';
+    local queries(labels, window) = {
+      local rate(metric, le=[]) = 'sum by (%s) (rate(traces_requests_%s{%s, service=~"$services"}[%s]))' % [
+        std.join(', ', labels + le),
+        metric,
+        scope,
+        window,
+      ],
+      requests: rate('total'),
+      errorShare: '%s / (%s > 0)' % [rate('failed_total'), self.requests],
+      seconds(q):: quantile(q, function(suffix, le) rate('duration_seconds' + suffix, le)),
+    };
+    local values(label, matchers) = 'label_values(traces_requests_total{%s}, %s)' % [matchers, label];
+    local unchanged(expr) = expr;
+    local serviceColumn = {
+      label: 'service',
+      title: 'Service',
+      links: [g.link('Show only this service', 'spanmill-requests', 'services', '__value.raw', ['tenant', 'environment'])],
+    };
+    local section(title, keys) =
+      local labels = [key.label for key in keys];
+      local legend = std.join(' ', ['{{%s}}' % label for label in labels]);
+      [title, topGraphs(std.asciiLower(title), legend, queries(labels, interval), unchanged) + [
+        g.table(title, 'Values over the whole time range.', keys, columns(queries(labels, range), unchanged)),
+      ]];
+    local whole = queries([], interval);
+    dashboard('spanmill-requests', 'Requests', "Requests, errors and durations of services and endpoints, as spanmill's pages count them.", [
+      tenants('traces_requests_total'),
+      g.variable('environment', 'Environment', values('environment', tenant)) + g.all,
+      g.variable('services', 'Services', values('service', scope)) + g.all,
+    ], [
+      [null, [
+        g.graph('Requests', 'Requests per second: the outermost server and consumer spans, and the root spans of jobs.', 'reqps', [
+          ['requests', whole.requests],
+        ]) + g.whenEmpty('No requests, or the processor "requests" is off'),
+        g.graph('Errors', 'The share of failed requests. An HTTP 5xx without a span status has failed, and a 404 has not.', 'percentunit', [
+          ['failed', whole.errorShare],
+        ]),
+        g.graph('Duration', 'Percentiles of durations. The dots are exemplars: point at one to open its trace.', 's', [
+          ['99th percentile', whole.seconds('0.99')],
+          ['95th percentile', whole.seconds('0.95')],
+          ['median', whole.seconds('0.5')],
+        ]) + g.exemplars,
+      ]],
+      section('Services', [serviceColumn]),
+      section('Endpoints', [serviceColumn, { label: 'endpoint', title: 'Endpoint' }]),
+    ]);
+
+  [requests, services, service, graph]

@@ -24,8 +24,10 @@ const MINUTE: f64 = 60.0;
 const MIN_MINUTES: usize = 10;
 /// How long a span that was rejected because of its time is reported, in milliseconds.
 const REJECTION_NOTICE_MS: i64 = 5 * 60_000;
-/// The comment before a query for errors whose result can differ from its chart.
+/// The PromQL comments before queries whose series do not count requests as the charts do.
+const KIND_REMARK: &str = "# Can differ from the chart: span metrics cannot tell a request from a nested span of the same name and kind.\n";
 const STATUS_REMARK: &str = "# Can differ from the chart: series go by the span status, which can be set for a 404 or missing for a 5xx.\n";
+const REMEDY: &str = "# For series that match the chart, switch on the processor \"requests\".\n";
 
 /// Returns all services and the requests between them.
 pub(super) fn services(
@@ -239,13 +241,18 @@ fn queries(
 ) -> Vec<PromqlQuery> {
     let name = quoted(&service.name);
     let label = report.tenant_label.as_ref();
-    let of_tenant = label.map_or_else(String::new, |it| tenant_matcher(it) + ", ");
+    let mut of_tenant = label.map_or_else(String::new, |it| tenant_matcher(it) + ", ");
+    if let Some(environment) = &report.environment {
+        of_tenant.extend([api::environments::LABEL, "=", &quoted(environment), ", "]);
+    }
     // Native histograms have no `_bucket` series.
     let (bucket, sum) = match report.has_classic_histograms {
         true => ("_bucket", "sum by (le)"),
         false => ("", "sum"),
     };
-    let of_spans = service.kind == NodeKind::Service && report.has_span_metrics;
+    let is_service = service.kind == NodeKind::Service;
+    let of_requests = is_service && report.has_request_metrics;
+    let of_spans = is_service && report.has_span_metrics && !of_requests;
     let names = &report.span_metric_names;
     let to_seconds = match names.unit {
         HistogramUnit::Milliseconds if of_spans => " / 1000",
@@ -262,6 +269,14 @@ fn queries(
                 format!("{}{bucket}{{{labels}}}", names.durations),
             )
         }
+        false if of_requests => {
+            let labels = format!("{{{of_tenant}service={name}}}");
+            (
+                format!("traces_requests_total{labels}"),
+                format!("traces_requests_failed_total{labels}"),
+                format!("traces_requests_duration_seconds{bucket}{labels}"),
+            )
+        }
         false => {
             let metric = "traces_service_graph_request";
             let seconds = match service.kind {
@@ -275,20 +290,22 @@ fn queries(
             )
         }
     };
-    let remark = match service.requests.differs_from_status {
-        true => STATUS_REMARK,
-        false => "",
+    // A copied query outlives the present traffic, so span metrics have their remarks even if they agree now.
+    let remark = |title: &str| match title {
+        PromqlQuery::ERRORS if of_spans => format!("{STATUS_REMARK}{REMEDY}"),
+        _ if of_spans => format!("{KIND_REMARK}{REMEDY}"),
+        PromqlQuery::ERRORS if !of_requests && service.requests.differs_from_status => {
+            STATUS_REMARK.to_owned()
+        }
+        _ => String::new(),
     };
     let query = |title: &str, promql: String| PromqlQuery {
         title: title.to_owned(),
-        promql,
+        promql: remark(title) + &promql,
     };
     vec![
         query(PromqlQuery::REQUESTS, format!("sum(rate({requests}[1m]))")),
-        query(
-            PromqlQuery::ERRORS,
-            format!("{remark}sum(rate({errors}[1m]))"),
-        ),
+        query(PromqlQuery::ERRORS, format!("sum(rate({errors}[1m]))")),
         query(
             PromqlQuery::P95,
             format!("histogram_quantile(0.95, {sum} (rate({durations}[1m]))){to_seconds}"),

@@ -120,14 +120,14 @@ fn queries_escape_names_and_use_existing_metrics() {
     let shop = detail("shop", native).unwrap();
     let p95 = &shop.queries[2].promql;
     assert!(
-        p95.starts_with("histogram_quantile(0.95, sum (rate(traces_spanmetrics_latency{"),
+        p95.contains("\nhistogram_quantile(0.95, sum (rate(traces_spanmetrics_latency{"),
         "{p95}"
     );
     assert!(detail("nobody", report()).is_none());
 }
 
 #[test]
-fn queries_select_requests_and_say_if_their_errors_differ() {
+fn queries_select_requests_and_say_how_span_metrics_differ() {
     let endpoints = [
         ("GET", "SERVER", true),
         ("GET /[id]", "SERVER", false),
@@ -146,14 +146,43 @@ fn queries_select_requests_and_say_if_their_errors_differ() {
         endpoints: endpoints.into(),
         ..ServiceDetail::default()
     });
-    for service in &mut report.services {
-        service.requests.differs_from_status = true;
-    }
     let tenant = TenantId::single();
     let shop = activity_response::service(&tenant, "shop", report, Vec::new(), "").unwrap();
     let want = r#"CONSUMER|SPAN_KIND_INTERNAL", span_name!~"GET /\\[id\\]|step"}[1m]))"#;
     assert!(shop.queries[0].promql.ends_with(want), "{:?}", shop.queries);
-    assert!(shop.queries[1].promql.starts_with("# Can differ"));
+    for (query, cause) in shop.queries.iter().zip(["nested", "404", "nested"]) {
+        let (comment, _) = query.promql.rsplit_once('\n').unwrap();
+        assert!(comment.lines().all(|line| line.starts_with("# ")));
+        assert!(comment.contains(cause) && comment.contains("processor \"requests\""));
+    }
+}
+
+#[test]
+fn queries_of_services_prefer_request_metrics() {
+    let mut report = report();
+    report.has_request_metrics = true;
+    report.environment = Some("test".to_owned());
+    report.span_metric_names.unit = overrides::HistogramUnit::Milliseconds;
+    for service in &mut report.services {
+        service.requests.differs_from_status = true;
+    }
+    let queries = |name| {
+        let tenant = TenantId::single();
+        let found = activity_response::service(&tenant, name, report.clone(), Vec::new(), "");
+        Vec::from_iter(found.unwrap().queries.into_iter().map(|it| it.promql))
+    };
+    let rate =
+        |name| format!(r#"rate(traces_requests_{name}{{environment="test", service="shop"}}[1m])"#);
+    let buckets = rate("duration_seconds_bucket");
+    let want = [
+        format!("sum({})", rate("total")),
+        format!("sum({})", rate("failed_total")),
+        format!("histogram_quantile(0.95, sum by (le) ({buckets}))"),
+    ];
+    assert_eq!(queries("shop"), want);
+    // A database sends no spans, so only its callers count its requests.
+    let errors = &queries("db \"1\"")[1];
+    assert!(errors.starts_with("# Can differ") && errors.contains("traces_service_graph_"));
 }
 
 #[tokio::test]
