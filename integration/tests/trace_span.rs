@@ -26,7 +26,7 @@ multitenancy_enabled: true
 overrides:
   defaults:
     metrics_generator:
-      processors: [span-metrics, service-graphs, host-info]
+      processors: [span-metrics, service-graphs, host-info, requests]
       # What was recorded is not late by the time it takes to send it.
       ingestion_time_range_slack: 10m
       processor:

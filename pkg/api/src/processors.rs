@@ -33,7 +33,7 @@ pub enum Processor {
     HostInfo,
     /// Stores recent spans for queries.
     LocalBlocks,
-    /// The services where problems start, as a gauge. Needs span metrics or service graphs.
+    /// The services where problems start, as a gauge. Needs requests, span metrics or service graphs.
     Problems,
     /// Only the counters of service graphs.
     ServiceGraphsRequest,
@@ -41,6 +41,8 @@ pub enum Processor {
     ServiceGraphsLatency,
     /// A gauge that is 1 for each edge. It is not part of `service-graphs`.
     ServiceGraphsConnectionInfo,
+    /// Requests, failures and durations by service and endpoint, as the pages count them.
+    Requests,
 }
 
 /// A processor with its subprocessors. It accounts for every span.
@@ -52,6 +54,8 @@ pub enum ProcessorKind {
     ServiceGraphs,
     /// Hosts that send spans.
     HostInfo,
+    /// Requests, failures and durations.
+    Requests,
     /// Recent spans for queries.
     LocalBlocks,
 }
@@ -133,6 +137,10 @@ pub enum DiscardReason {
     NoServerSpan,
     /// The disk did not take it.
     NotWritten,
+    /// Work does not enter its service by it, or another span counts for the same request.
+    NoRequest,
+    /// A filter policy of requests excluded it.
+    RequestsFiltered,
 }
 
 impl ProcessorKind {
@@ -181,6 +189,19 @@ impl ProcessorKind {
                     DiscardReason::ProcessorOff,
                     DiscardReason::InvalidUtf8,
                     DiscardReason::NoHost,
+                ],
+            },
+            Self::Requests => Declaration {
+                processor: Processor::Requests,
+                output: Output::Series {
+                    place: "in its requests",
+                    is_optional: true,
+                },
+                reasons: &[
+                    DiscardReason::ProcessorOff,
+                    DiscardReason::NoRequest,
+                    DiscardReason::RequestsFiltered,
+                    DiscardReason::InvalidUtf8,
                 ],
             },
             Self::LocalBlocks => Declaration {
@@ -291,6 +312,7 @@ impl Processor {
             | Self::ServiceGraphsConnectionInfo => Some(ProcessorKind::ServiceGraphs),
             Self::HostInfo => Some(ProcessorKind::HostInfo),
             Self::LocalBlocks => Some(ProcessorKind::LocalBlocks),
+            Self::Requests => Some(ProcessorKind::Requests),
             Self::Problems => None,
         }
     }

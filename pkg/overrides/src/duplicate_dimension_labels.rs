@@ -1,4 +1,4 @@
-//! Detects span-metrics dimensions that result in the same label.
+//! Detects dimensions of span metrics or requests that result in the same label.
 //!
 //! Label names allow fewer characters than attribute names, so `http.method` and `http_method` both
 //! become `http_method`. Tempo 2.10 rejects this as well.
@@ -20,13 +20,17 @@ const RESERVED_LABELS: [&str; 7] = [
     "status_message",
 ];
 
-/// Path of the span-metrics block.
-const SPAN_METRICS: &str = "metrics_generator.processor.span_metrics";
-
 /// Returns a problem for each dimension whose label another one has already.
 pub(crate) fn duplicate_labels(document: &Value) -> Vec<Problem> {
+    let blocks = ["span_metrics", "requests"].into_iter();
+    blocks
+        .flat_map(|block| duplicates_in(document, block))
+        .collect()
+}
+
+fn duplicates_in(document: &Value, block: &str) -> Vec<Problem> {
     let list = |key: &str| {
-        let path = format!("/metrics_generator/processor/span_metrics/{key}");
+        let path = format!("/metrics_generator/processor/{block}/{key}");
         let items = document.pointer(&path).and_then(Value::as_array);
         items.cloned().unwrap_or_default()
     };
@@ -47,7 +51,7 @@ pub(crate) fn duplicate_labels(document: &Value) -> Vec<Problem> {
         let label = label_name(name);
         match first.get(&label) {
             Some(other) => problems.push(Problem::new(
-                format!("{SPAN_METRICS}.{key}"),
+                format!("metrics_generator.processor.{block}.{key}"),
                 format!("results in the label {label}, which {other} has already"),
             )),
             None => {

@@ -25,7 +25,7 @@ use crate::{incomplete_items, tempo_flat_keys};
 pub(crate) const ALL_TENANTS: &str = "*";
 
 /// Keys for which 0 or empty text means "not set in this layer", as in Tempo.
-const EMPTY_INHERITS: [&str; 17] = [
+const EMPTY_INHERITS: [&str; 18] = [
     "ingestion.rate_strategy",
     "ingestion.max_attribute_bytes",
     "metrics_generator.collection_interval",
@@ -41,6 +41,7 @@ const EMPTY_INHERITS: [&str; 17] = [
     "metrics_generator.processor.local_blocks.max_size",
     "metrics_generator.processor.local_blocks.storage_retention",
     "metrics_generator.processor.query_metrics_delay",
+    "metrics_generator.processor.requests.span_multiplier_key",
     "metrics_generator.processor.service_graphs.span_multiplier_key",
     "metrics_generator.processor.span_metrics.span_multiplier_key",
 ];

@@ -29,6 +29,7 @@ use crate::layer_stack::deciding_entry;
 
 const SPAN_METRICS: &str = "metrics_generator.processor.span_metrics";
 const SERVICE_GRAPHS: &str = "metrics_generator.processor.service_graphs";
+const REQUESTS: &str = "metrics_generator.processor.requests";
 const PROCESSORS: &str = "metrics_generator.processors";
 const REMOTE_WRITE: &str = "metrics_generator.remote_write";
 
@@ -156,7 +157,7 @@ impl<'a> Linter<'a> {
     }
 
     fn duplicate_labels(&mut self) {
-        if self.get(SPAN_METRICS).is_none() {
+        if self.get(SPAN_METRICS).is_none() && self.get(REQUESTS).is_none() {
             return;
         }
         let node = self.layer.node();

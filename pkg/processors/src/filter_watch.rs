@@ -157,6 +157,7 @@ fn policies(config: &TenantConfig, kind: ProcessorKind) -> &[FilterPolicy] {
         _ if !config.processors.has_kind(kind) => &[],
         ProcessorKind::SpanMetrics => &config.span_metrics.filter_policies,
         ProcessorKind::ServiceGraphs => &config.service_graphs.filter_policies,
+        ProcessorKind::Requests => &config.requests.filter_policies,
         ProcessorKind::HostInfo | ProcessorKind::LocalBlocks => &[],
     }
 }

@@ -1,5 +1,5 @@
-//! The processors that turn a tenant's spans into updates of series: [`span_metrics`], [`service_graphs`] and
-//! `host_info`.
+//! The processors that turn a tenant's spans into updates of series: [`span_metrics`], [`service_graphs`],
+//! [`requests`](span_metrics::requests) and `host_info`.
 //!
 //! [`span_reading`] reads each span of a push once, and passes those within the [`time_slack`] to the processors. The
 //! [`span_ledger`] has the outcome of each span. The caller owns the registry, the clock and all files.
@@ -29,6 +29,8 @@ pub mod span_reading;
 mod span_status;
 pub mod time_slack;
 
+use std::sync::Arc;
+
 use api::processors::ProcessorKind;
 use otlp::Span;
 use registry::{Registry, Schema, TableId};
@@ -38,8 +40,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::host_info::HostInfo;
 use self::service_graphs::ServiceGraphs;
 use self::span_metrics::SpanMetrics;
+use self::span_metrics::requests::Requests;
 use self::span_metrics::separate_counter::SeparateCounter;
 use self::span_metrics::target_info::TargetInfo;
+use self::span_reading::nesting::Nesting;
 use crate::attributes::{Values, WantedKeys};
 use crate::labels::possible_labels::PossibleLabels;
 use crate::rule::Rule;
@@ -51,7 +55,9 @@ pub struct Processors {
     /// The attributes that any processor needs, extracted in one pass.
     pub wanted: WantedKeys,
     status_keys: StatusKeys,
-    /// Requests, errors and durations; `None` if switched off.
+    /// Requests, failures and their durations; `None` if switched off.
+    pub requests: Option<Box<Requests>>,
+    /// Calls, durations and sizes of spans; `None` if switched off.
     pub span_metrics: Option<SpanMetrics>,
     /// Edges between services; `None` if switched off.
     pub service_graphs: Option<ServiceGraphs>,
@@ -82,6 +88,10 @@ pub struct Tables {
     /// Spans that are part of no edge.
     pub lost: Option<TableId>,
     pub(crate) hosts: Option<TableId>,
+    /// Requests, failures and their durations.
+    pub requests: Option<TableId>,
+    /// What earlier pushes have shown about the requests in that table.
+    pub(crate) nesting: Option<Arc<Nesting>>,
     /// The gauge that is 1 for each problem.
     pub problems: Option<TableId>,
     /// The schemas whose additional buckets wait for room under the series limit.
@@ -106,10 +116,13 @@ impl Processors {
         let span_metrics = SpanMetrics::new(config, &mut wanted);
         let service_graphs = ServiceGraphs::new(config, &mut wanted);
         let host_info = HostInfo::new(config, &mut wanted);
+        let requests = Requests::new(config, &mut wanted);
+        let classifies = span_metrics.is_some() || requests.is_some();
         let graphs = service_graphs.as_ref().map(|_| &config.service_graphs);
         Self {
-            status_keys: StatusKeys::new(span_metrics.is_some(), graphs, &mut wanted),
+            status_keys: StatusKeys::new(classifies, graphs, &mut wanted),
             wanted,
+            requests,
             span_metrics,
             service_graphs,
             host_info,
@@ -157,6 +170,14 @@ impl Processors {
             lost: table(graphs.and_then(ServiceGraphs::lost_schema), &before.lost),
             hosts: table(self.host_info.as_ref().map(HostInfo::schema), &before.hosts),
             problems: table(self.has_problems.then(problems::schema), &before.problems),
+            requests: table(
+                self.request_metrics().map(|it| fitting(it.schema())),
+                &before.requests,
+            ),
+            nesting: self
+                .requests
+                .as_ref()
+                .map(|_| before.nesting.clone().unwrap_or_default()),
             postponed,
         }
     }
@@ -168,6 +189,7 @@ impl Processors {
             ProcessorKind::SpanMetrics => self.span_metrics.is_some(),
             ProcessorKind::ServiceGraphs => self.service_graphs.is_some(),
             ProcessorKind::HostInfo => self.host_info.is_some(),
+            ProcessorKind::Requests => self.requests.is_some(),
             ProcessorKind::LocalBlocks => self.stores_spans,
         }
     }
@@ -186,6 +208,10 @@ impl Processors {
                 self.service_graphs.as_ref()?.explain(config, span, values)
             }
             ProcessorKind::HostInfo => self.host_info.as_ref()?.explain(values),
+            ProcessorKind::Requests => {
+                let status = self.status_keys.read_all(span, values);
+                self.requests.as_ref()?.explain(span, values, status)
+            }
             ProcessorKind::LocalBlocks => return None,
         })
     }
@@ -231,6 +257,11 @@ impl Processors {
                 &[&tables.hosts],
                 self.host_info.as_ref().map(HostInfo::possible_labels),
             ),
+            of(
+                ProcessorKind::Requests,
+                &[&tables.requests],
+                self.request_metrics().map(SpanMetrics::possible_labels),
+            ),
         ]
     }
 
@@ -250,6 +281,10 @@ impl Processors {
     /// Returns the counter of calls, if it has dimensions of its own.
     pub fn calls(&self) -> Option<&SeparateCounter> {
         self.span_metrics.as_ref()?.calls.as_ref()
+    }
+
+    fn request_metrics(&self) -> Option<&SpanMetrics> {
+        Some(&self.requests.as_ref()?.metrics)
     }
 
     pub(crate) fn events(&self) -> Option<&SeparateCounter> {

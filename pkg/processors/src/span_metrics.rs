@@ -3,6 +3,7 @@
 
 pub(crate) mod dimensions;
 mod metric_definitions;
+pub mod requests;
 pub mod sanitization_estimate;
 pub(crate) mod separate_counter;
 pub(crate) mod target_info;

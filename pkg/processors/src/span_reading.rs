@@ -5,6 +5,8 @@
 //! a lane key for the first time; then the span is parsed again.
 
 mod apply_updates;
+pub(crate) mod nesting;
+mod request_updates;
 mod separate_counters;
 mod span_acceptance;
 pub(crate) mod span_classes;
@@ -14,6 +16,7 @@ use otlp::fields::resource;
 use otlp::{AnyValue, Request, ResourceSpans, ScopeSpans, Span, WireError};
 use registry::{InvalidLabels, LaneKey, Update};
 use telemetry::Expected as _;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Processors;
 use crate::attributes::{KeySet, Values};
@@ -25,6 +28,7 @@ use crate::span_metrics::SpanMetrics;
 use crate::span_status::SpanStatus;
 use crate::time_slack::{TimeSlack, has_no_time};
 
+use self::request_updates::RequestUpdates;
 use self::separate_counters::CounterUpdates;
 use self::span_acceptance::SpanAcceptance;
 pub use self::span_acceptance::StoredSpans;
@@ -44,7 +48,7 @@ pub struct ProcessedPush<'a, 'p> {
     acceptance: SpanAcceptance,
     /// The outcome of each span so far.
     pub ledger: Ledger,
-    /// Whether a lane did not know the key of one of the updates of span metrics.
+    /// Whether a lane did not know the key of one of the updates of span metrics or requests.
     pub has_new_keys: bool,
     span_updates: Vec<Update>,
     /// The encoded span of each update, and its resource.
@@ -52,6 +56,7 @@ pub struct ProcessedPush<'a, 'p> {
     /// The class of each update's span.
     classified: Vec<ClassifiedSpan>,
     counter_updates: CounterUpdates<'a>,
+    requests: RequestUpdates<'a>,
     target_info_updates: Vec<Update>,
     target_info_sources: Vec<ResourceSpans<'a>>,
     half_edges: Vec<HalfEdge>,
@@ -89,6 +94,9 @@ struct CurrentResource<'a> {
     key: LaneKey,
     calls_key: LaneKey,
     events_key: LaneKey,
+    requests_key: LaneKey,
+    /// The hash of its service's name, if the processor `requests` is on.
+    service: u64,
     range: ResourceRange,
     has_target: bool,
     side: ResourceSide,
@@ -120,6 +128,16 @@ impl ResourceRange {
 impl CurrentResource<'_> {
     /// Computes the parts of lane keys that all spans of a resource or scope share.
     fn set_keys(&mut self, processors: &Processors, values: Values<'_, '_>, scratch: &mut Vec<u8>) {
+        if let Some(requests) = &processors.requests {
+            self.requests_key = requests.metrics.resource_key(values, scratch);
+            self.service = xxh3_64(
+                requests
+                    .metrics
+                    .classifier
+                    .service(values)
+                    .unwrap_or_default(),
+            );
+        }
         if let Some(span_metrics) = &processors.span_metrics {
             self.key = span_metrics.resource_key(values, scratch);
             if let Some(calls) = &span_metrics.calls {
@@ -159,6 +177,9 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             span_sources: Vec::with_capacity(spans),
             classified: Vec::with_capacity(spans),
             counter_updates: CounterUpdates::default(),
+            requests: RequestUpdates::with_capacity(
+                processors.requests.as_ref().map_or(0, |_| spans),
+            ),
             target_info_updates: Vec::new(),
             target_info_sources: Vec::new(),
             half_edges: Vec::with_capacity(halves),
@@ -208,6 +229,8 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             key: LaneKey::default(),
             calls_key: LaneKey::default(),
             events_key: LaneKey::default(),
+            requests_key: LaneKey::default(),
+            service: 0,
             range,
             // With target info off, it counts as done, so that each span checks only this flag.
             has_target: self.processors.target_info().is_none(),
@@ -340,6 +363,9 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
         }
         if let Some(span_metrics) = &processors.span_metrics {
             self.process_span_metrics(span_metrics, &span, status, current)?;
+        }
+        if let Some(requests) = &processors.requests {
+            self.process_requests(requests, &span, status, current);
         }
         self.ledger.invalid_weights += u64::from(self.is_weight_invalid);
         Ok(())

@@ -6,7 +6,7 @@
 //! |---|---|---|---|
 //! | [`is_error`](SpanStatus::is_error) | the label `status_code` of span metrics; service graphs without `use_http_status` | fails | never fails |
 //! | [`is_failed_call`](SpanStatus::is_failed_call) | service graphs | fails | fails by an HTTP 5xx or the tag `error` |
-//! | [`is_failed_request`](SpanStatus::is_failed_request) | the verdict and the pages | fails, except for an answer such as 404 | also fails by a server error of gRPC; same exception |
+//! | [`is_failed_request`](SpanStatus::is_failed_request) | the processor `requests`, the verdict and the pages | fails, except for an answer such as 404 | also fails by a server error of gRPC; same exception |
 
 use api::requests::{ERROR_KEY, GRPC_CODE_KEYS, HTTP_CODE_KEYS, Response};
 use otlp::{AnyValue, Span};
@@ -56,11 +56,11 @@ pub(crate) enum HttpClass {
 impl StatusKeys {
     /// Adds the attributes to `wanted`. `graphs` is `None` if service graphs are off.
     pub(crate) fn new(
-        has_span_metrics: bool,
+        classifies: bool,
         graphs: Option<&ServiceGraphsConfig>,
         wanted: &mut WantedKeys,
     ) -> Self {
-        let needs_tag = has_span_metrics || graphs.is_some_and(|it| it.use_http_status);
+        let needs_tag = classifies || graphs.is_some_and(|it| it.use_http_status);
         let needs_http = needs_tag || graphs.is_some_and(|it| it.count_unpaired_calls);
         let mut all = KeySet::default();
         let mut want = |name| {
@@ -70,10 +70,15 @@ impl StatusKeys {
         };
         Self {
             http_codes: needs_http.then(|| HTTP_CODE_KEYS.map(&mut want)),
-            grpc_codes: has_span_metrics.then(|| GRPC_CODE_KEYS.map(&mut want)),
+            grpc_codes: classifies.then(|| GRPC_CODE_KEYS.map(&mut want)),
             error: needs_tag.then(|| want(ERROR_KEY)),
             all,
         }
+    }
+
+    /// Reads the status of a span for which it is not known which attributes it has.
+    pub(crate) fn read_all(&self, span: &Span<'_>, values: Values<'_, '_>) -> SpanStatus {
+        self.read(span, values, self.all)
     }
 
     /// Reads the status of a span that has the wanted attributes `keys`.

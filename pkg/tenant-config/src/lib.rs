@@ -15,6 +15,7 @@ pub mod overrides_document;
 pub mod query_metrics;
 pub mod registry;
 pub mod remote_write;
+pub mod requests;
 pub mod service_graphs;
 pub mod span_metrics;
 pub mod validate_tenant;
@@ -39,6 +40,7 @@ pub use self::query_metrics::{CounterLabel, CounterQuery, QueryMetricConfig};
 pub use self::registry::{HistogramMode, LimiterType, RegistryConfig, SpanNameSanitization};
 pub use self::remote_write::allowed_addresses::AllowedAddresses;
 pub use self::remote_write::{Author, EndpointConfig, RemoteWriteHeaders};
+pub use self::requests::RequestsConfig;
 pub use self::service_graphs::{EdgeSide, ServiceGraphsConfig, VirtualNodes};
 pub use self::span_metrics::{
     DimensionMapping, EventsConfig, FilterPolicy, IntrinsicDimensions, MatchType, PolicyAttribute,
@@ -74,6 +76,8 @@ pub struct TenantConfig {
     pub service_graphs: ServiceGraphsConfig,
     /// Settings of host info.
     pub host_info: HostInfoConfig,
+    /// Settings of request metrics.
+    pub requests: RequestsConfig,
     /// Settings of recent spans.
     pub local_blocks: LocalBlocksConfig,
     /// Counters that are calculated by TraceQL queries over recent spans. Default: none.
@@ -105,7 +109,12 @@ impl TenantConfig {
 
     /// Returns the settings of all processors that make series, to compare them with others.
     pub fn series_settings(&self) -> impl PartialEq {
-        (&self.span_metrics, &self.service_graphs, &self.host_info)
+        (
+            &self.span_metrics,
+            &self.service_graphs,
+            &self.host_info,
+            &self.requests,
+        )
     }
 
     /// Returns the defaults with `compatibility: tempo`.

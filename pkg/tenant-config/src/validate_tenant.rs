@@ -55,7 +55,8 @@ pub fn validate_tenant(config: &TenantConfig) -> Vec<Problem> {
         }
     }
 
-    problems.span_metrics(&config.span_metrics);
+    problems.span_metrics("span_metrics", &config.span_metrics);
+    problems.span_metrics("requests", &config.requests.as_span_metrics());
 
     let path = "metrics_generator.processor.service_graphs";
     let graphs = &config.service_graphs;
@@ -193,8 +194,8 @@ impl Found {
         }
     }
 
-    fn span_metrics(&mut self, config: &SpanMetricsConfig) {
-        let path = "metrics_generator.processor.span_metrics";
+    fn span_metrics(&mut self, block: &str, config: &SpanMetricsConfig) {
+        let path = &format!("metrics_generator.processor.{block}");
         self.buckets(path, &config.histogram_buckets);
         for (key, names) in [
             ("dimensions", &config.dimensions),

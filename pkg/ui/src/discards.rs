@@ -92,6 +92,11 @@ pub fn explain(reason: &str) -> Option<Reason> {
             "An attribute that should become a label is not text",
             "Remove the attribute from dimensions, or correct it in the client.",
         ),
+        "requests_filtered" => (
+            "A filter policy of requests excludes the span",
+            "See processor.requests.filter_policies.",
+        ),
+        "no_request" => ("Work does not enter the service by this span", ""),
         "kind_not_applicable" => (
             "Spans of this kind are not part of calls between services",
             "",
@@ -177,9 +182,10 @@ pub fn explain_to_customer(reason: &str) -> Option<Reason> {
         "outside_metrics_ingestion_slack" | "outside_retention" => {
             (known.what, "Look for late exporters and wrong clocks.")
         }
-        "span_metrics_filtered" | "service_graphs_filtered" | "no_server_span" => {
-            (known.what, "Check the filters in your settings.")
-        }
+        "requests_filtered"
+        | "span_metrics_filtered"
+        | "service_graphs_filtered"
+        | "no_server_span" => (known.what, "Check the filters in your settings."),
         "no_host" => (known.what, "Set host.id or k8s.node.name."),
         "unpaired" => (
             known.what,

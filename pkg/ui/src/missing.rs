@@ -145,7 +145,7 @@ fn not_counted(response: &MissingServiceResponse) -> Markup {
         processors.any(|of| of.processor == processor && seen(of) > 0)
     };
     html! {
-        @match (has("span-metrics"), has("service-graphs")) {
+        @match (has("span-metrics") || has("requests"), has("service-graphs")) {
             (true, false) => { (service) " has metrics, but its calls are missing on the map." }
             (false, true) => { (service) " is on the map, but has no metrics of its own." }
             _ => { (service) " sends spans, but none of them count." }

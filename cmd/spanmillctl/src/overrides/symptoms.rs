@@ -119,7 +119,7 @@ impl Symptoms {
 }
 
 /// Returns for each kind of rules what it applies to, how many it has seen, and how many it has removed.
-fn counters(status: &TenantResponse) -> [(&'static str, u64, u64); 3] {
+fn counters(status: &TenantResponse) -> [(&'static str, u64, u64); 4] {
     let filtered = |reason: DiscardReason| -> u64 {
         let discards = status
             .discards
@@ -143,6 +143,11 @@ fn counters(status: &TenantResponse) -> [(&'static str, u64, u64); 3] {
             "spans in service graphs",
             spans,
             filtered(DiscardReason::ServiceGraphsFiltered),
+        ),
+        (
+            "spans in requests",
+            spans.saturating_sub(filtered(DiscardReason::NoRequest)),
+            filtered(DiscardReason::RequestsFiltered),
         ),
         ("samples", sent + dropped, dropped),
     ]

@@ -1,4 +1,4 @@
-//! Sums the span metrics of a scrape by service, and computes their increase and quantiles.
+//! Sums the request metrics or span metrics of a scrape by service, and computes their increase and quantiles.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,6 +7,8 @@ use api::services::{AboveHighestBound, RequestStats};
 use super::Kinds;
 use super::samples::{self, Labels, ParseError, Sample};
 use crate::compare::Distribution;
+
+const REQUESTS: &str = "traces_requests_total";
 
 /// The span metrics of one scrape, by series.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +25,7 @@ struct Key {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Counter {
     Calls,
+    Failures,
     /// The sum of all durations, in seconds.
     Duration,
     /// A histogram bucket, with the bits of its upper bound: `f64` itself has no `Hash`.
@@ -39,7 +42,7 @@ struct Names<'a> {
 
 impl<'a> Names<'a> {
     /// Finds the metrics by their help texts, because tenants can rename them.
-    fn find(text: &'a str) -> Self {
+    fn find(text: &'a str, kinds: Kinds) -> Self {
         let mut names = Self {
             calls: "traces_spanmetrics_calls_total",
             durations: "traces_spanmetrics_latency",
@@ -56,6 +59,14 @@ impl<'a> Names<'a> {
                 _ => {}
             }
         }
+        let has = |name: &str| text.lines().any(|line| line.starts_with(name));
+        if has(REQUESTS) && (kinds != Kinds::All || !has(names.calls)) {
+            return Self {
+                calls: REQUESTS,
+                durations: "traces_requests_duration_seconds",
+                per_second: 1.0,
+            };
+        }
         names
     }
 }
@@ -64,11 +75,14 @@ impl Scrape {
     /// Parses the span metrics of a text. Ignores all other metrics.
     pub(super) fn read(text: &str, kinds: Kinds) -> Result<Self, ParseError> {
         let mut scrape = Self::default();
-        let names = Names::find(text);
+        let names = Names::find(text, kinds);
         for sample in samples::parse(text) {
             let mut sample = sample?;
             let counter = match sample.name.strip_prefix(names.durations) {
                 _ if sample.name == names.calls => Some(Counter::Calls),
+                _ if sample.name == "traces_requests_failed_total" => {
+                    (names.calls == REQUESTS).then_some(Counter::Failures)
+                }
                 Some("_sum") => {
                     sample.value /= names.per_second;
                     Some(Counter::Duration)
@@ -146,6 +160,7 @@ impl Services {
                         red.errors += increase;
                     }
                 }
+                Counter::Failures => red.errors += increase,
                 Counter::Duration => red.seconds += increase,
                 Counter::Bucket(bits) => red.buckets.push((f64::from_bits(bits), increase)),
             }
@@ -187,6 +202,17 @@ impl Red {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn request_metrics_take_precedence_unless_all_spans_are_wanted() {
+        let text = "traces_spanmetrics_calls_total 20\ntraces_requests_total 10\ntraces_requests_failed_total 3\n";
+        for (kinds, want) in [(Kinds::Served, (10.0, 3.0)), (Kinds::All, (20.0, 0.0))] {
+            let services =
+                Services::between(&Scrape::default(), &Scrape::read(text, kinds).unwrap());
+            let red = &services.0["(no service)"];
+            assert_eq!((red.calls, red.errors), want);
+        }
+    }
 
     fn calls(service: &str, kind: &str, status: &str, value: u32) -> String {
         format!(

@@ -15,6 +15,8 @@ pub struct Overflow {
     checked_ms: i64,
     /// The share of spans.
     pub span_metrics: f64,
+    /// The share of requests.
+    pub requests: f64,
     /// The share of edges.
     pub service_graphs: f64,
 }
@@ -39,6 +41,7 @@ impl Overflow {
         Self {
             checked_ms: now_ms,
             span_metrics: share(tenant.spans, inspection.spans),
+            requests: share(tenant.requests, inspection.requests),
             service_graphs: share(tenant.edges, inspection.edges),
         }
     }

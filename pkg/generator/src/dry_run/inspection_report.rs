@@ -38,6 +38,7 @@ pub(crate) fn report(
         let (share, waiting) = match kind {
             ProcessorKind::SpanMetrics => (overflow.span_metrics, 0),
             ProcessorKind::ServiceGraphs => (overflow.service_graphs, waiting),
+            ProcessorKind::Requests => (overflow.requests, 0),
             _ => (0.0, 0),
         };
         InspectedProcessor {

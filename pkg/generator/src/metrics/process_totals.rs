@@ -33,7 +33,7 @@ impl Totals {
     pub(super) fn log(&self) {
         // The names of a log's fields must be known at compile time.
         const _: () = assert!(
-            ProcessorKind::VARIANTS.len() == 4,
+            ProcessorKind::VARIANTS.len() == 5,
             "add the processor to this log"
         );
         let of = |kind: ProcessorKind| self.counted[kind].load(Ordering::Relaxed);
@@ -43,6 +43,7 @@ impl Totals {
             service_graphs = of(ProcessorKind::ServiceGraphs),
             host_info = of(ProcessorKind::HostInfo),
             local_blocks = of(ProcessorKind::LocalBlocks),
+            requests = of(ProcessorKind::Requests),
             "spans counted since the start, by processor"
         );
     }

@@ -155,6 +155,7 @@ impl Aggregator {
             config: &self.config,
             registry: &self.registry,
             spans: self.tables.spans.as_ref(),
+            requests: self.tables.requests.as_ref(),
             edges: self.tables.edges.as_ref(),
             target_info: self.tables.target_info.as_ref(),
             has_problem_gauge: self.tables.problems.is_some(),

@@ -91,10 +91,15 @@ impl Tenants {
         let mapped: usize = spans
             .dimension_mappings
             .iter()
+            .chain(&config.requests.dimension_mappings)
             .map(|mapping| mapping.source_labels.len())
             .sum();
         // Without filters and mappings no push is costly, so the instance need not be looked up.
-        if mapped == 0 && spans.filter_policies.is_empty() && graphs.filter_policies.is_empty() {
+        if mapped == 0
+            && spans.filter_policies.is_empty()
+            && graphs.filter_policies.is_empty()
+            && config.requests.filter_policies.is_empty()
+        {
             return None;
         }
         let aggregator = self.get(tenant).map(|instance| instance.aggregator());
@@ -105,6 +110,7 @@ impl Tenants {
         };
         let filters = [
             processors.span_metrics.as_ref().map(|spans| &spans.filter),
+            processors.requests.as_ref().map(|it| &it.metrics.filter),
             processors
                 .service_graphs
                 .as_ref()

@@ -156,6 +156,7 @@ fn everything() -> TenantConfig {
             Processor::SpanMetrics,
             Processor::ServiceGraphs,
             Processor::HostInfo,
+            Processor::Requests,
         ]),
         ..TenantConfig::tempo()
     };
@@ -179,6 +180,7 @@ async fn a_restart_cannot_be_seen_in_a_scrape() {
         "calls_total",
         "latency_bucket",
         "host_info",
+        "traces_requests_failed_total",
         "graph_request_total",
     ] {
         assert!(want.contains(name), "no {name} in\n{want}");

@@ -1,6 +1,6 @@
 //! The rules for conditions of a tenant that need attention.
 //!
-//! The tenant sees the items about limits and discards, so their texts must not quote errors.
+//! The tenant sees the items about limits, discards and query metrics, so their texts must not quote errors.
 
 use std::time::Duration;
 
@@ -13,17 +13,18 @@ use ui::format::bytes;
 
 use super::limits::{LIMITS, multiple};
 
-/// How long discards are listed after the last one.
+/// How long discards and failed queries are listed after the last one.
 const DISCARD_PERIOD: Duration = Duration::from_secs(5 * 60);
 /// The delay from which a destination is not up to date, in seconds.
 const LAG_SECONDS: f64 = 60.0;
 
 /// Reasons that have advice, but are intended, occur in healthy systems, or are listed as limits.
-const UNLISTED_REASONS: [&str; 8] = [
+const UNLISTED_REASONS: [&str; 9] = [
     "no_host",
     "no_server_span",
     "rate_limited",
     "replaced",
+    "requests_filtered",
     "service_graphs_filtered",
     "span_metrics_filtered",
     "store_full",
@@ -39,6 +40,8 @@ pub(crate) struct Recent {
     pub(crate) reasons: Vec<(&'static str, Duration)>,
     /// Settings that have rejected a request or the name of a node, each with the time since the last one.
     pub(crate) settings: Vec<(&'static str, Duration)>,
+    /// Query metrics that lack spans, each with the cause of its last failure and the time since then.
+    pub(crate) failed_queries: Vec<(String, &'static str, Duration)>,
     /// The used share of the rate limit.
     pub(crate) rate_share: f64,
 }
@@ -62,6 +65,7 @@ pub(crate) fn items(status: &TenantResponse, recent: &Recent) -> Vec<AttentionIt
         }
     }
     rules.discards();
+    rules.query_metrics();
     rules.destinations();
     rules.items
 }
@@ -95,6 +99,15 @@ impl Rules<'_> {
                 let spans: u64 = discards.map(|discard| discard.spans).sum();
                 let text = format!("{}. {}", explained.what, explained.advice);
                 self.add(Discards, reason, spans as f64, text);
+            }
+        }
+    }
+
+    fn query_metrics(&mut self) {
+        for (metric, cause, age) in &self.recent.failed_queries {
+            if *age < DISCARD_PERIOD {
+                let text = format!("The query metric {metric} lacks spans of the last minutes. {cause}");
+                self.add(AttentionKind::QueryMetric, metric, 0.0, text);
             }
         }
     }

@@ -85,6 +85,19 @@ impl DiagnosisInput {
                 advice: "Instrument its HTTP, RPC or messaging library.",
                 settings: &[],
             }),
+            "no_request"
+                if spans == report.spans
+                    && report
+                        .processors
+                        .iter()
+                        .all(|of| of.counted + of.waiting == 0) =>
+            {
+                Some(Reason {
+                    what: "It sends no server spans, consumer spans or internal root spans",
+                    advice: "Instrument its server or its jobs, or add the processor span-metrics.",
+                    settings: &["metrics_generator.processors"],
+                })
+            }
             other => explain(other),
         };
         let (what, advice) = explained.map_or_else(
@@ -135,7 +148,13 @@ fn verdict(report: &InspectionReport, findings: &[Finding]) -> Verdict {
         _ if report.spans == 0 => Verdict::NotArrived,
         false => Verdict::Counted,
         true if report.processors.iter().any(counts_none) => Verdict::NotCounted,
-        true if report.processors.iter().all(|of| !of.is_on) => Verdict::NotCounted,
+        true if report
+            .processors
+            .iter()
+            .all(|of| !of.is_on || of.counted + of.waiting == 0) =>
+        {
+            Verdict::NotCounted
+        }
         true => Verdict::PartlyCounted,
     }
 }

@@ -41,6 +41,8 @@ pub(super) const RULES: &[(Rule, &[&str])] = &[
             "duplicate",
             "handed_over",
             "kind_not_applicable",
+            "no_request",
+            "requests_filtered",
             "metrics_generation_skipped",
             "no_host",
             "no_server_span",

@@ -6,7 +6,7 @@ use settings::{ByteSize, Content, duration};
 use tenant_config::layout::{ValueType, value_type};
 use tenant_config::metric_names::HistogramUnit;
 
-use super::{Linter, REMOTE_WRITE, SERVICE_GRAPHS, SPAN_METRICS, Setting};
+use super::{Linter, REMOTE_WRITE, REQUESTS, SERVICE_GRAPHS, SPAN_METRICS, Setting};
 
 const RATE: &str = "ingestion.rate_limit_bytes";
 const BURST: &str = "ingestion.burst_size_bytes";
@@ -41,7 +41,7 @@ impl Linter<'_> {
         self.separators(&self.root(), "");
         self.sizes();
         self.durations();
-        for processor in [SPAN_METRICS, SERVICE_GRAPHS] {
+        for processor in [SPAN_METRICS, SERVICE_GRAPHS, REQUESTS] {
             self.buckets(processor);
         }
     }

@@ -1,6 +1,6 @@
 //! Rules about settings that name attributes: scopes as in filters, patterns, and lists in one text.
 
-use super::{Linter, SERVICE_GRAPHS, SPAN_METRICS, Setting};
+use super::{Linter, REQUESTS, SERVICE_GRAPHS, SPAN_METRICS, Setting};
 
 /// The lists of span metrics whose attributes become labels.
 const DIMENSIONS: [&str; 4] = [
@@ -11,7 +11,7 @@ const DIMENSIONS: [&str; 4] = [
 ];
 
 /// The other settings with one attribute or a list of them, by their block.
-const OTHERS: [(&str, &[&str]); 4] = [
+const OTHERS: [(&str, &[&str]); 5] = [
     (
         SPAN_METRICS,
         &[
@@ -20,6 +20,7 @@ const OTHERS: [(&str, &[&str]); 4] = [
             "span_multiplier_key",
         ],
     ),
+    (REQUESTS, &["span_multiplier_key"]),
     (
         SERVICE_GRAPHS,
         &[
@@ -93,7 +94,10 @@ impl Linter<'_> {
                 self.multiplier_key(&key);
             }
         }
-        if let Some(block) = self.get(SPAN_METRICS) {
+        for block in [self.get(SPAN_METRICS), self.get(REQUESTS)]
+            .into_iter()
+            .flatten()
+        {
             self.span_metrics_attributes(&block);
         }
     }
@@ -101,6 +105,12 @@ impl Linter<'_> {
     fn span_metrics_attributes(&mut self, block: &Setting<'_>) {
         for setting in DIMENSIONS.iter().flat_map(|key| block.list(key)) {
             match setting.text().unwrap_or_default() {
+                "span.name" | "span.kind" | "status.code" if block.path == REQUESTS => {
+                    self.warn(
+                        &setting,
+                        "is a field of spans and not an attribute; remove it",
+                    );
+                }
                 name @ ("span.name" | "span.kind" | "status.code") => {
                     let label = name.replace('.', "_");
                     let message = format!(

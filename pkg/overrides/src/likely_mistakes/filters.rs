@@ -8,7 +8,7 @@ use tenant_config::span_metrics::{MatchType, PolicyAttribute, PolicyValue};
 use traceql::pattern::FilterPattern;
 
 use super::attribute_names::{UNSCOPED, meant_attribute};
-use super::{Linter, SERVICE_GRAPHS, SPAN_METRICS, Setting};
+use super::{Linter, REQUESTS, SERVICE_GRAPHS, SPAN_METRICS, Setting};
 
 /// The values of `kind`, in the order of their numbers in OTLP.
 pub(super) const KINDS: [&str; 6] = [
@@ -49,7 +49,7 @@ type Expected = HashMap<String, PolicyValue>;
 
 impl Linter<'_> {
     pub(super) fn filters(&mut self) {
-        for processor in [SPAN_METRICS, SERVICE_GRAPHS] {
+        for processor in [SPAN_METRICS, SERVICE_GRAPHS, REQUESTS] {
             let Some(policies) = self.get(processor).and_then(|it| it.get("filter_policies"))
             else {
                 continue;

@@ -2,13 +2,14 @@
 
 use tenant_config::remote_write::relabel::{RelabelAction, RelabelConfig};
 
-use super::{Linter, REMOTE_WRITE, SERVICE_GRAPHS, SPAN_METRICS, Setting};
+use super::{Linter, REMOTE_WRITE, REQUESTS, SERVICE_GRAPHS, SPAN_METRICS, Setting};
 use crate::incomplete_items::missing_in_rule;
 
 /// The lists of rules of processors, with their block.
-const LISTS: [(&str, &str); 3] = [
+const LISTS: [(&str, &str); 4] = [
     (SPAN_METRICS, "relabel_configs"),
     (SPAN_METRICS, "target_info_relabel_configs"),
+    (REQUESTS, "relabel_configs"),
     (SERVICE_GRAPHS, "relabel_configs"),
 ];
 

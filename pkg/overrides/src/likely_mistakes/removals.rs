@@ -7,7 +7,7 @@ use url::Url;
 use super::{Linter, PROCESSORS, REMOTE_WRITE, Setting, built_in, keys, last_key};
 
 /// The settings whose loss stops a tenant's data, or lifts a restriction.
-pub(super) const GUARDED: [&str; 27] = [
+pub(super) const GUARDED: [&str; 30] = [
     PROCESSORS,
     REMOTE_WRITE,
     "forwarders",
@@ -22,6 +22,9 @@ pub(super) const GUARDED: [&str; 27] = [
     "metrics_generator.processor.span_metrics.relabel_configs",
     "metrics_generator.processor.span_metrics.target_info_relabel_configs",
     "metrics_generator.processor.span_metrics.max_exemplars_per_series",
+    "metrics_generator.processor.requests.filter_policies",
+    "metrics_generator.processor.requests.relabel_configs",
+    "metrics_generator.processor.requests.max_exemplars_per_series",
     "metrics_generator.processor.service_graphs.filter_policies",
     "metrics_generator.processor.service_graphs.relabel_configs",
     "metrics_generator.processor.service_graphs.max_items",

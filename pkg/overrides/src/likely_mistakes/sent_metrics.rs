@@ -14,20 +14,23 @@ use crate::incomplete_items::missing_in_rule;
 const NAME: &str = "__name__";
 
 /// The counters and gauges whose names no setting changes.
-const FIXED_NAMES: [&str; 6] = [
+const FIXED_NAMES: [&str; 8] = [
     "traces_service_graph_request_total",
     "traces_service_graph_request_failed_total",
     "traces_service_graph_connection_info",
     "traces_service_graph_unpaired_spans_total",
     "traces_service_graph_dropped_spans_total",
+    tenant_config::requests::TOTAL,
+    tenant_config::requests::FAILED,
     "traces_problem",
 ];
 
 /// The histograms whose names no setting changes.
-const FIXED_HISTOGRAMS: [&str; 3] = [
+const FIXED_HISTOGRAMS: [&str; 4] = [
     "traces_service_graph_request_server_seconds",
     "traces_service_graph_request_client_seconds",
     "traces_service_graph_request_messaging_system_seconds",
+    tenant_config::requests::DURATION,
 ];
 
 impl Linter<'_> {

@@ -3,7 +3,7 @@
 use tenant_config::span_metrics::{FilterPolicy, MatchType, PolicyAttribute, PolicyMatch};
 
 use super::filters::{KINDS, simple_regex};
-use super::{Linter, SERVICE_GRAPHS, SPAN_METRICS};
+use super::{Linter, REQUESTS, SERVICE_GRAPHS, SPAN_METRICS};
 
 /// A set with one bit for each of [`KINDS`].
 type Kinds = u8;
@@ -14,7 +14,7 @@ const PRODUCER_AND_CONSUMER: Kinds = 0b11_0000;
 
 impl Linter<'_> {
     pub(super) fn span_kinds(&mut self) {
-        for processor in [SPAN_METRICS, SERVICE_GRAPHS] {
+        for processor in [SPAN_METRICS, SERVICE_GRAPHS, REQUESTS] {
             let list = self.get(processor).and_then(|it| it.get("filter_policies"));
             // A warning about a single condition names the cause better.
             let Some(list) = list.filter(|list| !self.has_warned(list)) else {

@@ -308,7 +308,7 @@ fn settings_that_another_one_makes_useless_are_named() {
         processor: {host_info: {metric_name: traces_host_info}, local_blocks: }
         processors: [span-metrics-count], processor: {span_metrics: {dimensions: [a]}}
         processors: [], processor: {span_metrics: {dimensions: [a]}}
-        processors: [problems] => processors: has problems, which finds none without span-metrics or service-graphs
+        processors: [problems] => processors: has problems, which finds none without requests, span-metrics or service-graphs
         processor: {span_metrics: {events: {dimensions: [a]}}} => dimensions: has no effect without events.enabled: true
         processor: {span_metrics: {events: {dimensions: [a], enabled: yes}}}
         native_histogram_bucket_factor: 2 => native_histogram_bucket_factor: has no effect without generate_native_histograms: native or both

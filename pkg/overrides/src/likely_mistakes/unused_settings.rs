@@ -132,8 +132,10 @@ impl Linter<'_> {
             && on.contains(Processor::Problems)
             && !on.has_kind(ProcessorKind::SpanMetrics)
             && !on.has_kind(ProcessorKind::ServiceGraphs)
+            && !on.has_kind(ProcessorKind::Requests)
         {
-            let message = "has problems, which finds none without span-metrics or service-graphs";
+            let message =
+                "has problems, which finds none without requests, span-metrics or service-graphs";
             self.warn(&list, message);
         }
     }

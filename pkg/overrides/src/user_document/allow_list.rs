@@ -7,9 +7,9 @@ use crate::key_paths::visit_leaves;
 
 /// Paths in the overrides layout that a tenant may change, including everything below them.
 ///
-/// These are the user-configurable overrides of Tempo 2.10. Limits and destinations are not among
-/// them.
-const ALLOWED: [&str; 33] = [
+/// These are the user-configurable overrides of Tempo 2.10, and their equivalents for `requests`. Limits and
+/// destinations are not among them.
+const ALLOWED: [&str; 40] = [
     "cost_attribution.dimensions",
     "forwarders",
     "metrics_generator.collection_interval",
@@ -20,10 +20,17 @@ const ALLOWED: [&str; 33] = [
     "metrics_generator.native_histogram_max_bucket_number",
     "metrics_generator.native_histogram_min_reset_duration",
     "metrics_generator.processors",
+    "metrics_generator.separate_environments",
     "metrics_generator.span_name_sanitization",
     "metrics_generator.trace_id_label_name",
     "metrics_generator.processor.host_info.host_identifiers",
     "metrics_generator.processor.host_info.metric_name",
+    "metrics_generator.processor.requests.dimension_mappings",
+    "metrics_generator.processor.requests.dimensions",
+    "metrics_generator.processor.requests.enable_tracestate_span_multiplier",
+    "metrics_generator.processor.requests.filter_policies",
+    "metrics_generator.processor.requests.histogram_buckets",
+    "metrics_generator.processor.requests.span_multiplier_key",
     "metrics_generator.processor.service_graphs.dimensions",
     "metrics_generator.processor.service_graphs.enable_client_server_prefix",
     "metrics_generator.processor.service_graphs.enable_messaging_system_latency_histogram",

@@ -59,7 +59,7 @@ pub(crate) type Expression = (String, Arc<FilterPattern>);
 pub(crate) fn expressions(document: &Value) -> Result<Vec<Expression>, Problems> {
     let mut expressions = Vec::new();
     let mut count = 0;
-    for processor in ["span_metrics", "service_graphs"] {
+    for processor in ["span_metrics", "service_graphs", "requests"] {
         let path = format!("/metrics_generator/processor/{processor}/filter_policies");
         let policies = document.pointer(&path).and_then(Value::as_array);
         for (index, policy) in policies.into_iter().flatten().enumerate() {

@@ -22,6 +22,8 @@ impl<'a> ProcessedPush<'a, '_> {
         (store, arrival_ms): (&EdgeStore, i64),
         count_edges: impl FnOnce(EdgeUpdates, &mut Ledger),
     ) {
+        // Requests come first, so that they get the last room under a limit.
+        self.apply_requests(registry, tables, now_ms);
         self.apply_span_metrics(registry, tables, now_ms);
         if let Some(edges) = self.match_half_edges(store, arrival_ms) {
             count_edges(edges, &mut self.ledger);
@@ -55,7 +57,7 @@ impl<'a> ProcessedPush<'a, '_> {
                 span_metrics.labels(span, values, labels)
             })
         });
-        self.has_new_keys = has_new_keys;
+        self.has_new_keys |= has_new_keys;
         self.apply_separate_counters(span_metrics, registry, tables, now_ms);
         if let (Some(table), Some(info)) = (&tables.target_info, &span_metrics.target_info) {
             let sources = &self.target_info_sources;

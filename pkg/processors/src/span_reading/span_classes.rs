@@ -1,5 +1,5 @@
-//! Finds which spans of a push are requests and which have failed, for the verdict and the pages. No series
-//! depends on this.
+//! Finds which spans of a push are requests and which have failed, for the processor `requests`, the verdict and
+//! the pages.
 
 use api::requests::{Place, Response, SpanClass};
 use hashbrown::HashMap;
@@ -14,7 +14,7 @@ use crate::span_fields::{Parent, kind};
 use crate::span_status::SpanStatus;
 
 /// The most ancestors of a span that are searched. Spans can form a cycle.
-const MAX_DEPTH: usize = 16;
+pub(super) const MAX_DEPTH: usize = 16;
 
 /// The attributes that classify a span.
 #[derive(Debug)]
@@ -26,18 +26,18 @@ pub(crate) struct SpanClassifier {
 
 /// A span with its class as far as the span alone shows it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ClassifiedSpan {
+pub(crate) struct ClassifiedSpan {
     /// Its id and that of its parent, both mixed with the trace id.
-    id: u64,
-    parent_id: u64,
-    class: SpanClass,
-    role: Role,
+    pub(super) id: u64,
+    pub(super) parent_id: u64,
+    pub(crate) class: SpanClass,
+    pub(super) role: Role,
     /// `None` for a root span.
-    parent: Option<Parent>,
+    pub(super) parent: Option<Parent>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
+pub(super) enum Role {
     Server,
     Consumer,
     Internal,
@@ -55,7 +55,7 @@ impl SpanClassifier {
 
     /// Classifies a span without regard to its ancestors.
     #[inline]
-    pub(super) fn classify(
+    pub(crate) fn classify(
         &self,
         span: &Span<'_>,
         values: Values<'_, '_>,
@@ -98,6 +98,14 @@ impl SpanClassifier {
         }
     }
 
+    /// Returns the name of a resource's service.
+    pub(super) fn service<'a>(&self, values: Values<'_, 'a>) -> Option<&'a [u8]> {
+        match values.in_resource(self.service_name)? {
+            AnyValue::String(name) => Some(name),
+            _ => None,
+        }
+    }
+
     fn is_receive(&self, values: Values<'_, '_>) -> bool {
         let mut operations = self.operations.iter().map(|key| values.in_span(*key));
         operations.any(|it| matches!(it, Some(AnyValue::String(b"receive"))))
@@ -105,11 +113,15 @@ impl SpanClassifier {
 }
 
 impl ClassifiedSpan {
-    fn may_have_local_parent(&self) -> bool {
+    pub(super) fn may_have_local_parent(&self) -> bool {
         matches!(self.parent, Some(Parent::Local | Parent::Unknown))
     }
 
-    fn may_be_nested(&self) -> bool {
+    pub(super) fn is_poll(&self) -> bool {
+        self.role == Role::Consumer && self.class.response == Response::Wait
+    }
+
+    pub(super) fn may_be_nested(&self) -> bool {
         matches!(self.role, Role::Server | Role::Consumer) && self.may_have_local_parent()
     }
 }
@@ -126,60 +138,84 @@ impl ProcessedPush<'_, '_> {
     /// Service graphs search for parents, too, but among other spans: those that pass their own filter, including
     /// clients and links. So the result of that search does not apply here.
     pub fn find_nested_spans(&mut self) {
-        // Most pushes of current SDKs have only roots, and spans that say that their parent is remote.
-        if !self.classified.iter().any(ClassifiedSpan::may_be_nested) {
+        let Some(span_metrics) = &self.processors.span_metrics else {
             return;
-        }
-        let mut by_id = HashMap::with_capacity(self.classified.len());
-        let spans = self.classified.iter().zip(0_u32..);
-        for (span, index) in spans.filter(|(span, _)| span.role != Role::Caller) {
-            by_id.insert(span.id, index);
-        }
-        for index in 0..self.classified.len() {
-            if let Some((changed, place)) = self.correction(index, &by_id)
-                && let Some(span) = self.classified.get_mut(changed)
-            {
-                span.class.place = place;
-            }
-        }
-    }
-
-    /// Returns the span that is no request because of the ancestors of a span, with its place.
-    #[inline]
-    fn correction(&self, own: usize, by_id: &HashMap<u64, u32>) -> Option<(usize, Place)> {
-        let first = self.classified.get(own).filter(|it| it.may_be_nested())?;
-        let mut span = first;
-        for _ in 0..MAX_DEPTH {
-            let found = by_id.get(&span.parent_id).map(|index| *index as usize);
-            let Some(index) = found.filter(|it| self.service_of(*it) == self.service_of(own))
-            else {
-                // The parent of a consumer can be the client span of a poll.
-                let is_inner = first.role == Role::Server && span.parent == Some(Parent::Local);
-                return is_inner.then_some((own, Place::Inner));
-            };
-            span = self.classified.get(index)?;
-            match (span.role, span.parent) {
-                // A poll only fetches messages. The work enters with the spans that process them.
-                (Role::Consumer, _) if span.class.response == Response::Wait => return None,
-                (Role::Server | Role::Consumer, _) => return Some((own, Place::Other)),
-                // A root that only wraps requests, such as a loop, is none itself.
-                (_, None) => return Some((index, Place::Other)),
-                (_, Some(Parent::Remote)) => return None,
-                (_, Some(Parent::Local | Parent::Unknown)) => {}
-            }
-        }
-        None
-    }
-
-    fn service_of(&self, span: usize) -> Option<&[u8]> {
-        let (processors, (_, resource)) = (self.processors, self.span_sources.get(span)?);
-        let values = Values {
-            resource: resource.of(&self.resource_values),
-            span: &[],
         };
-        match values.in_resource(processors.span_metrics.as_ref()?.classifier.service_name)? {
-            AnyValue::String(name) => Some(name),
-            _ => None,
+        let service_of = |span: usize| {
+            let (_, resource) = self.span_sources.get(span)?;
+            span_metrics.classifier.service(Values {
+                resource: resource.of(&self.resource_values),
+                span: &[],
+            })
+        };
+        correct_places(&mut self.classified, |one, other| {
+            service_of(one) == service_of(other)
+        });
+    }
+}
+
+/// The positions of the spans that can be around a request, by id.
+pub(super) type Positions = HashMap<u64, u32>;
+
+pub(super) fn positions(spans: &[ClassifiedSpan]) -> Positions {
+    let mut by_id = HashMap::with_capacity(spans.len());
+    for (span, index) in spans
+        .iter()
+        .zip(0_u32..)
+        .filter(|(span, _)| span.role != Role::Caller)
+    {
+        by_id.insert(span.id, index);
+    }
+    by_id
+}
+
+/// Corrects the places of spans by their ancestors among them. Returns their positions, if any can be nested.
+pub(super) fn correct_places(
+    spans: &mut [ClassifiedSpan],
+    is_same_service: impl Fn(usize, usize) -> bool,
+) -> Option<Positions> {
+    // Most pushes of current SDKs have only roots, and spans that say that their parent is remote.
+    if !spans.iter().any(ClassifiedSpan::may_be_nested) {
+        return None;
+    }
+    let by_id = positions(spans);
+    for index in 0..spans.len() {
+        if let Some((changed, place)) = correction(spans, index, &by_id, &is_same_service)
+            && let Some(span) = spans.get_mut(changed)
+        {
+            span.class.place = place;
         }
     }
+    Some(by_id)
+}
+
+/// Returns the span that is no request because of the ancestors of a span, with its place.
+#[inline]
+fn correction(
+    spans: &[ClassifiedSpan],
+    own: usize,
+    by_id: &Positions,
+    is_same_service: impl Fn(usize, usize) -> bool,
+) -> Option<(usize, Place)> {
+    let first = spans.get(own).filter(|it| it.may_be_nested())?;
+    let mut span = first;
+    for _ in 0..MAX_DEPTH {
+        let found = by_id.get(&span.parent_id).map(|index| *index as usize);
+        let Some(index) = found.filter(|it| is_same_service(*it, own)) else {
+            // The parent of a consumer can be the client span of a poll.
+            let is_inner = first.role == Role::Server && span.parent == Some(Parent::Local);
+            return is_inner.then_some((own, Place::Inner));
+        };
+        span = spans.get(index)?;
+        match (span.role, span.parent) {
+            // A poll only fetches messages. The work enters with the spans that process them.
+            _ if span.is_poll() => return None,
+            (Role::Server | Role::Consumer, _) => return Some((own, Place::Other)),
+            // A root that only wraps requests, such as a loop, is none itself.
+            (_, None) => return Some((index, Place::Other)),
+            (_, Some(Parent::Remote)) => return None,
+            (_, Some(Parent::Local | Parent::Unknown)) => {}
+        }
+    }
+    None
 }

@@ -36,6 +36,11 @@ pub fn explain(reason: &str) -> Option<Reason> {
             "Change the policy if these calls should be on the map.",
             &["metrics_generator.processor.service_graphs.filter_policies"],
         ),
+        "requests_filtered" => (
+            "Excluded by a filter policy of requests",
+            "Change the policy if these requests should count.",
+            &["metrics_generator.processor.requests.filter_policies"],
+        ),
         "unpaired" => (
             "The other side of their call never arrived",
             "Check that the other service sends traces to this tenant, too, and that trace context \

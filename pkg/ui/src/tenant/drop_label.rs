@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::yaml;
 
 const SPAN_METRICS: &str = "metrics_generator.processor.span_metrics";
+const REQUESTS: &str = "metrics_generator.processor.requests";
 const SERVICE_GRAPHS: &str = "metrics_generator.processor.service_graphs";
 /// The lists of attributes that become labels of span metrics.
 const DIMENSION_LISTS: [&str; 4] = [
@@ -64,6 +65,9 @@ pub(super) fn override_for(
         namespace => has(&format!("{}_{name}", namespace.replace(['.', '-'], "_"))),
     }) {
         changes.span_metrics();
+    }
+    if has("traces_requests_") {
+        changes.requests();
     }
     if has("traces_service_graph_") {
         changes.service_graphs();
@@ -158,6 +162,17 @@ impl Changes<'_> {
                 }
             };
             self.values.insert(path, "false".to_owned());
+        }
+    }
+
+    fn requests(&mut self) {
+        for label in self.labels {
+            let is_dimension =
+                self.remove_from(&format!("{REQUESTS}.dimensions"), &[label], Value::as_str);
+            let mappings = format!("{REQUESTS}.dimension_mappings");
+            if !self.remove_from(&mappings, &[label], mapped_name) && !is_dimension {
+                self.notes.push(format!("To remove {label} from requests, add a labeldrop rule to {REQUESTS}.relabel_configs."));
+            }
         }
     }
 

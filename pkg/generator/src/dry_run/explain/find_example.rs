@@ -20,7 +20,8 @@ pub(crate) fn find_example(
     let now = request.now_unix_nanos.unwrap_or_default();
     let is_example = |ledger: &Ledger| match reason {
         Some(reason) => ledger.discarded_for(reason) > 0,
-        None => ProcessorKind::with_series().any(|it| !it.is_optional() && ledger[it].counted > 0),
+        None => ProcessorKind::with_series()
+            .any(|it| it != ProcessorKind::HostInfo && ledger[it].counted > 0),
     };
     let spans = single_spans(request.request).ok()?;
     let found = spans

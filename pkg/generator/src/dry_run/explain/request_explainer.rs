@@ -53,6 +53,7 @@ pub fn explain(request: &ExplainRequest<'_>) -> Result<Explanation, ExplainError
         services_sharing_ids: Vec::new(),
         last_unix_nanos: 0,
     };
+    explainer.sandbox.find_requests(request.request);
     if request.knows_shared_ids {
         explainer.learn_id_sharing()?;
     }

@@ -10,6 +10,7 @@ use processors::Processors;
 use processors::service_graphs::{EdgeStore, LATE_MS, MatchEvent};
 use processors::span_ledger::Ledger;
 use processors::span_reading::ProcessedPush;
+use processors::time_slack::TimeSlack;
 use registry::Registry;
 
 use super::changed_series::{Totals, totals};
@@ -39,6 +40,16 @@ impl Sandbox {
         Self {
             aggregator: Aggregator::new(identity, config, registry, 0),
             now_ms: Cell::new(0),
+        }
+    }
+
+    /// Finds which spans are requests. That depends on the other spans of their push.
+    pub(super) fn find_requests(&self, request: &[u8]) {
+        let any_time = TimeSlack::around(0, std::time::Duration::MAX);
+        if self.processors().requests.is_some()
+            && let Ok(read) = ProcessedPush::read(request, self.processors(), any_time, None)
+        {
+            read.fix_requests(&self.aggregator.tables);
         }
     }
 

@@ -34,6 +34,9 @@ impl<'a> AttributeKeys<'a> {
         match kind {
             ProcessorKind::SpanMetrics => self.hint_span_metrics(&config.span_metrics, rules),
             ProcessorKind::ServiceGraphs => self.hint_service_graphs(&config.service_graphs, rules),
+            ProcessorKind::Requests => {
+                self.hint_span_metrics(&config.requests.as_span_metrics(), rules)
+            }
             _ => {}
         }
     }

@@ -28,6 +28,7 @@ pub(super) fn sentences(
         ),
         (
             now.span_metrics.histogram_buckets != next.span_metrics.histogram_buckets
+                || now.requests.histogram_buckets != next.requests.histogram_buckets
                 || now.service_graphs.histogram_buckets != next.service_graphs.histogram_buckets,
             "Series also end and start for each bucket whose bound changes; only the number of buckets is compared.",
         ),

@@ -145,7 +145,7 @@ fn reports_wrong_types_and_unknown_keys_together() {
     )
     .unwrap_err();
     assert_snapshot!(message, @r#"
-    overrides.yaml:2:16: overrides.acme.metrics_generator.processors[0]: "span-metric" is not accepted; expected one of service-graphs, span-metrics, span-metrics-latency, span-metrics-count, span-metrics-size, host-info, local-blocks, problems, service-graphs-request, service-graphs-latency, service-graphs-connection-info; did you mean "span-metrics"?
+    overrides.yaml:2:16: overrides.acme.metrics_generator.processors[0]: "span-metric" is not accepted; expected one of service-graphs, span-metrics, span-metrics-latency, span-metrics-count, span-metrics-size, host-info, local-blocks, problems, service-graphs-request, service-graphs-latency, service-graphs-connection-info, requests; did you mean "span-metrics"?
       |
     2 |   processors: [span-metric, service-graphs]
       |                ^^^^^^^^^^^

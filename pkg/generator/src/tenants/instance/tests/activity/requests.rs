@@ -1,5 +1,7 @@
 //! Which spans count as requests, and which as failed, although the labels of their series do not say.
 
+mod processor;
+
 use api::problems::{ProblemKind, State};
 use processors::span_reading::{ProcessedPush, StoredSpans};
 
@@ -107,13 +109,18 @@ fn request_is_the_span_by_which_work_enters_a_service() {
         ("poll", &[&[([1, 0], "BRPOP", CLIENT, 0)]], 0.0),
         ("cycle", &[&[([3, 2], "page", SERVER, 0), ([2, 2], "route", INTERNAL, 0)]], 1.0),
     ];
-    for (name, pushes, per_second) in cases {
-        let report = tenant().play(60, |tenant| {
+    let tenants = || [tenant(), processor::tenant_with(&[])];
+    let cases = cases
+        .into_iter()
+        .flat_map(|case| tenants().map(|it| (case, it)));
+    for ((name, pushes, per_second), mut tenant) in cases {
+        let report = tenant.play(60, |tenant| {
             let spans = |shapes: &[Shape]| shapes.iter().map(|it| tenant.span(*it)).collect();
             let pushes = pushes.iter();
             pushes.map(|it| push_of([("web", spans(it))])).collect()
         });
-        let got = service(&report, "web").requests.per_second;
+        let web = report.services.iter().find(|it| it.name == "web");
+        let got = web.map_or(0.0, |it| it.requests.per_second);
         assert!((got - per_second).abs() < 0.01, "{name}: {got}");
     }
 }

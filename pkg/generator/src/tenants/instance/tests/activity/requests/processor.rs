@@ -1,0 +1,54 @@
+//! Pages and problems with the processor `requests`.
+
+use super::*;
+
+pub(super) fn tenant_with(others: &[Processor]) -> Tenant {
+    let processors = others
+        .iter()
+        .copied()
+        .chain([Processor::Requests])
+        .collect();
+    Tenant::with_config(
+        ActivityMemory::new(1 << 20),
+        TenantConfig {
+            processors,
+            ..TenantConfig::default()
+        },
+    )
+}
+
+#[test]
+fn pages_and_problems_are_exact_for_spans_of_helpers() {
+    for others in [&[][..], &[Processor::SpanMetrics]] {
+        let mut tenant = tenant_with(others);
+        let report = tenant.play(60, |it| {
+            it.count_only(&it.answers(&[("500", 0, 5), ("404", 2, 2), ("200", 0, 3)]))
+        });
+        assert_eq!(problems(&report), [("web", ProblemKind::Failing)]);
+        let endpoints = tenant
+            .instance
+            .activity(Some("web"))
+            .detail
+            .unwrap()
+            .endpoints;
+        assert_eq!(endpoints.len(), 1, "{others:?}");
+        for got in [&service(&report, "web").requests, &endpoints[0].requests] {
+            assert!((got.per_second - 10.0).abs() < 0.01, "{others:?}: {got:?}");
+            assert!(
+                (got.errors_per_second - 5.0).abs() < 0.01,
+                "{others:?}: {got:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn inner_span_after_its_outer_one_is_no_further_request() {
+    let report = tenant_with(&[]).play(60, |tenant| {
+        let shapes = [([1, 0], "GET", SERVER, 0), ([2, 1], "page", SERVER, 0)];
+        shapes
+            .map(|it| push_of([("web", vec![tenant.span(it)])]))
+            .into()
+    });
+    assert!((service(&report, "web").requests.per_second - 1.0).abs() < 0.01);
+}
