@@ -53,6 +53,8 @@ pub struct Outcome {
     pub exemplars: BTreeMap<SeriesId, (Labels, f64)>,
     /// Series whose first sample was neither zero nor an empty histogram.
     pub no_zero_sample: BTreeSet<SeriesId>,
+    /// The number of series that have ended.
+    pub ended: usize,
     /// Spans that reached the generator.
     pub spans_received: f64,
     /// Discarded spans by processor and reason.
@@ -210,11 +212,13 @@ impl Outcome {
             if first.or(first_histogram).is_some_and(|value| value != 0.0) {
                 outcome.no_zero_sample.insert(id.clone());
             }
-            if let Some((_, histogram)) = series.histograms.last() {
+            let markers = usize::from(series.has_ended());
+            outcome.ended += markers;
+            if let Some((_, histogram)) = series.histograms.iter().nth_back(markers) {
                 outcome.histograms.insert(id.clone(), histogram.clone());
             }
-            if let Some(value) = series.last() {
-                outcome.samples.insert(id, value);
+            if let Some((_, value)) = series.points.iter().nth_back(markers) {
+                outcome.samples.insert(id, *value);
             }
         }
         let of_tenant = [("tenant", tenant)];

@@ -75,10 +75,15 @@ async fn send(spanmill: &Spanmill, request: &ExportTraceServiceRequest) -> anyho
     response.accepted().map(drop)
 }
 
+/// Returns a query for what some counters have gained. `increase()` would extrapolate beyond the end of evicted ones.
+fn increase(selector: &str) -> String {
+    format!("sum(max_over_time({selector}[1h]) - min_over_time({selector}[1h]))")
+}
+
 /// Waits until Prometheus has a number of spans, and returns the time of the last sample.
 async fn wait_for(prometheus: &Prometheus, spans: u64) -> anyhow::Result<f64> {
     eventually("all spans in Prometheus", || async {
-        let counted = prometheus.value(&format!("sum({CALLS})"), None).await?;
+        let counted = prometheus.value(&increase(CALLS), None).await?;
         ensure!(counted == spans as f64, "{counted} of {spans}");
         let last = format!("max(timestamp({CALLS}))");
         prometheus.value(&last, None).await
@@ -104,7 +109,7 @@ async fn errors_show_within_the_limit(histograms: &str) -> anyhow::Result<()> {
     let spanmill = spanmill.start().await?;
     let mut application = Application::default();
     application.call(&spanmill, "bank", 10, 0).await?;
-    // A scanner tries URLs, and then more services appear than even the reserve can name.
+    // A scanner tries URLs, and then more services appear than the reserve can name.
     application.serve(&spanmill, "shop", 3_000, 0).await?;
     for number in 0..100 {
         let service = format!("job{number}");
@@ -133,15 +138,16 @@ async fn errors_show_within_the_limit(histograms: &str) -> anyhow::Result<()> {
         (format!("{}, {errors}}}", served("mail")), 7),
         (format!("{}}}", served("shop")), 3_000),
         (format!("{CALLS}{{{errors}}}"), 2 * 57 + 100),
+        (format!(r#"{CALLS}{{service=~"job.+"}}"#), 200),
+        (format!(r#"{CALLS}{{service=~"job.+", {errors}}}"#), 100),
         (edge("bank"), 50),
         (edge("mail"), 7),
     ];
     // A collection can arrive in several requests.
     let last = eventually("the right increases", || async {
-        // At the time of a sample, Prometheus extrapolates nothing.
         let last = wait_for(&prometheus, application.spans).await?;
         for (selector, want) in &wanted {
-            let increase = format!("sum(increase({selector}[1h]))");
+            let increase = increase(selector);
             let value = prometheus.value(&increase, Some(last)).await?;
             ensure!(
                 (value - f64::from(*want)).abs() < 1e-6,
@@ -151,8 +157,6 @@ async fn errors_show_within_the_limit(histograms: &str) -> anyhow::Result<()> {
         Ok(last)
     })
     .await?;
-    let of_bank = format!(r#"{CALLS}{{service="bank", metric_overflow="true", {errors}}}"#);
-    ensure!(prometheus.value(&of_bank, None).await? == 50.0);
 
     let all = format!("{CALLS}[1h]");
     let all = prometheus.query(&all, Some(last)).await?;

@@ -108,6 +108,7 @@ impl Comparison {
             return limited(limit, &recorded, &ours);
         }
         let mut found = Vec::new();
+        found.extend((ours.ended > 0).then(|| format!("{} series have ended", ours.ended)));
         let wanted = self.with_gains(recorded.samples.clone());
         let (wanted, samples) = match &self.buckets {
             Some(buckets) => {

@@ -1,6 +1,7 @@
 //! Periodic collections: each series gives a sample, or ends.
 
 mod ending;
+mod replaced;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -66,8 +67,11 @@ struct Run<'a, S> {
     times: Collection<'a>,
     /// Whether all series end.
     is_last: bool,
-    /// The label sets that end because the tenant is above its limit, by table and slot.
+    /// The label sets that end because they were replaced or the tenant is above its limit, by table and slot.
     evicted: HashSet<(usize, u32)>,
+    /// The time at which these end and new overflow series start, if totals take their room. With the usual times,
+    /// destinations would have both for an interval, and so more than the limit.
+    swap_ms: Option<i64>,
     endings: Endings,
     /// The queues for scrapers, if the tenant has any.
     queues: Option<Queues<'a>>,
@@ -89,6 +93,9 @@ impl<'a> Collection<'a> {
             // These slots ended in an earlier collection. The merge before this one has removed their
             // keys from all lanes, so their numbers can be reused.
             tables.free_ended();
+            tables
+                .limiter
+                .release_idle_totals(self.idle_since_ms, self.now_ms);
             tables.age_rejected(self.now_ms, self.now_ms.saturating_sub(self.idle_since_ms));
             (0..tables.list.len()).partition(|index| tables.get(*index).is_some_and(Table::is_live))
         };
@@ -96,6 +103,7 @@ impl<'a> Collection<'a> {
             times: self,
             is_last,
             evicted: HashSet::new(),
+            swap_ms: None,
             endings: Endings::default(),
             queues,
             stats: CollectStats::default(),
@@ -106,7 +114,12 @@ impl<'a> Collection<'a> {
             run.collect_table(tables, index);
         }
         run.evicted = tables.lock().select_evictions(self.now_ms);
+        if !run.evicted.is_empty() && tables.lock().limiter.reserve().has_borrowed() {
+            // An evicted series may need its zero and its last value before that.
+            run.swap_ms = Some(self.now_ms - 1).filter(|swap_ms| self.zero_ms <= swap_ms - 2);
+        }
         for index in live {
+            run.evicted.extend(replaced::find(tables, index));
             run.collect_table(tables, index);
         }
         let mut tables = tables.lock();
@@ -210,10 +223,11 @@ impl<S: SampleSink> Run<'_, S> {
             || !is_overflow && table.has_evicted_value(slot.labels(), limiter)
             || is_saturated(slot, &table.schema)
         {
+            let end_ms = self.swap_ms.unwrap_or(times.now_ms);
             // An earlier collection has written the last values of an idle slot.
             let ending = Ending {
-                last_values: (!is_idle).then(|| times.reader(times.now_ms - 1)),
-                now_ms: times.now_ms,
+                last_values: (!is_idle).then(|| times.reader(end_ms - 1)),
+                now_ms: end_ms,
                 only_histograms: false,
                 queues: self
                     .queues
@@ -248,9 +262,11 @@ impl<S: SampleSink> Run<'_, S> {
             // Pushes in progress may still add to it. Without them, the next collection finds the slot idle.
             slot.head.updated_ms += 1;
         }
-        let (head, now_ms) = (*slot.head, self.times.now_ms);
-        let mut writer =
-            SampleWriter::start(&mut slot, schema, self.times.reader(now_ms), self.sink);
+        let (head, mut reader) = (*slot.head, self.times.reader(self.times.now_ms));
+        if head.is_overflow {
+            reader.zero_ms = self.swap_ms.or(reader.zero_ms);
+        }
+        let mut writer = SampleWriter::start(&mut slot, schema, reader, self.sink);
         let mut collected = 0;
         for column in schema.columns() {
             if !column.is_absent(writer.row) && !head.omits(column) {
@@ -303,9 +319,10 @@ impl<S: SampleSink> Run<'_, S> {
             slot.head.omits(column) && column.parts().any(|part| slot.is_collected(column, part))
         };
         if table.schema.histograms().any(is_lost) {
+            let end_ms = self.swap_ms.unwrap_or(self.times.now_ms);
             let ending = Ending {
-                last_values: Some(self.times.reader(self.times.now_ms - 1)),
-                now_ms: self.times.now_ms,
+                last_values: Some(self.times.reader(end_ms - 1)),
+                now_ms: end_ms,
                 only_histograms: true,
                 queues: self.queues,
             };

@@ -3,8 +3,8 @@
 
 mod label_limiter;
 mod reserve;
-
-use std::collections::HashMap;
+mod shares;
+mod totals;
 
 use model::LabelSetBuf;
 use tenant_config::{LimiterType, RegistryConfig};
@@ -12,6 +12,10 @@ use tenant_config::{LimiterType, RegistryConfig};
 use self::label_limiter::LabelLimiter;
 pub use self::label_limiter::{LABEL_OVERFLOW, LabelStats};
 pub(crate) use self::reserve::{Claim, Class, Reserve};
+pub(crate) use self::shares::ServiceKeys;
+use self::shares::Shares;
+pub(crate) use self::totals::Total;
+use self::totals::Totals;
 use crate::hyperloglog::RecentCardinality;
 
 /// The maximum ratio between the series of one service and the free series of the tenant. The same
@@ -64,9 +68,13 @@ pub struct RegistryStats {
     pub updates_overflowed: u64,
 }
 
-/// The services that a label set belongs to: none if services do not share the limits, one for span
-/// metrics, and client and server for calls.
-pub(crate) type ServiceKeys = [Option<u64>; 2];
+/// What a label set takes of the limits, unless it belongs to overflow series.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Charge {
+    pub(crate) series: u64,
+    pub(crate) services: ServiceKeys,
+    pub(crate) total: Option<Total>,
+}
 
 /// Counts the active series and label sets of all tables against the limits.
 #[derive(Debug, Default)]
@@ -76,8 +84,8 @@ pub(crate) struct Limiter {
     own: Counts,
     reserve: Reserve,
     added: Counts,
-    /// The active series and label sets of each service, by its key.
-    services: HashMap<u64, Counts>,
+    shares: Shares,
+    totals: Totals,
     /// Whether label sets are being moved from one table to another. Then the shares of services do
     /// not apply.
     is_moving: bool,
@@ -110,11 +118,7 @@ impl From<&RegistryConfig> for Limits {
 impl Limiter {
     /// Returns what is active now.
     pub(crate) fn active(&self) -> Counts {
-        let overflow = self.reserve.used();
-        Counts {
-            series: self.own.series + overflow.series,
-            entities: self.own.entities + overflow.entities,
-        }
+        self.own.plus(self.reserve.used())
     }
 
     /// Returns what is active now, without overflow series.
@@ -128,7 +132,8 @@ impl Limiter {
     }
 
     /// Admits a label set with all its series, or rejects all of them.
-    pub(crate) fn admit(&mut self, series: u64, services: ServiceKeys) -> bool {
+    pub(crate) fn admit(&mut self, charge: Charge) -> bool {
+        let series = charge.series;
         let Limits {
             max_active_series,
             max_active_entities,
@@ -140,17 +145,18 @@ impl Limiter {
                 has_room(active.series, has.series, series, max_active_series)
                     && has_room(active.entities, has.entities, 1, max_active_entities)
             };
-            let sharing = services.iter().flatten().filter(|_| !self.is_moving);
+            let is_fair = || {
+                fits(self.shares.charged(charge.services))
+                    && charge.total.is_none_or(|total| self.can_book(total))
+            };
             let (own, ceiling) = (self.own, self.move_ceiling);
             let is_moved = (max_active_series == 0 || own.series + series <= ceiling.series)
                 && (max_active_entities == 0 || own.entities < ceiling.entities);
-            if !(fits(Counts::default()) || is_moved)
-                || !sharing.map(|key| self.of_service(*key)).all(fits)
-            {
+            if !(fits(Counts::default()) || is_moved) || !(self.is_moving || is_fair()) {
                 return false;
             }
         }
-        self.readmit(series, services);
+        self.readmit(charge);
         true
     }
 
@@ -161,32 +167,53 @@ impl Limiter {
     }
 
     /// Admits a label set that was admitted before, whatever the limits are now.
-    pub(crate) fn readmit(&mut self, series: u64, services: ServiceKeys) {
-        self.own.add(series);
-        self.added.add(series);
-        for key in services.into_iter().flatten() {
-            self.services.entry(key).or_default().add(series);
-        }
+    pub(crate) fn readmit(&mut self, charge: Charge) {
+        self.own.add(charge.series);
+        self.added.add(charge.series);
+        self.shares
+            .change(charge.services, |it| it.add(charge.series));
+        self.totals.refer(charge.total, false, 1);
     }
 
     /// Removes a label set that has ended.
-    pub(crate) fn release(&mut self, series: u64, services: ServiceKeys) {
-        self.own.subtract(series);
-        for key in services.iter().flatten() {
-            if let Some(counts) = self.services.get_mut(key) {
-                counts.subtract(series);
-                if counts.entities == 0 {
-                    self.services.remove(key);
-                }
-            }
+    pub(crate) fn release(&mut self, charge: Charge) {
+        self.own.subtract(charge.series);
+        self.shares
+            .change(charge.services, |it| it.subtract(charge.series));
+        self.totals.refer(charge.total, false, -1);
+    }
+
+    /// Returns whether a total is known, or would fit outside the reserve together with all known ones.
+    pub(crate) fn can_book(&self, total: Total) -> bool {
+        let booked = self.totals.booked_with(total);
+        booked.is_none_or(|booked| self.reserve.leaves_room_for(booked))
+    }
+
+    /// Keeps the room for the total of a label set that is evicted, if there is any.
+    pub(crate) fn hold_total(&mut self, charge: Charge, updated_ms: i64) {
+        if let Some(total) = charge.total.filter(|total| self.can_book(*total)) {
+            self.totals.hold(total, updated_ms);
         }
+    }
+
+    /// Ends [`hold_total`](Self::hold_total) for the label sets without a span since `idle_since_ms`.
+    pub(crate) fn release_idle_totals(&mut self, idle_since_ms: i64, now_ms: i64) {
+        self.totals.release_idle(idle_since_ms, now_ms);
+    }
+
+    /// Returns whether evicting a label set frees more than its total would then take.
+    pub(crate) fn gains_by_evicting(&self, charge: Charge) -> bool {
+        charge.total.is_none_or(|total| {
+            self.limits.max_active_series != 0 && total.series < charge.series
+                || !self.totals.has_one_reference(total)
+        })
     }
 
     /// Removes a label set that is moved to another table. It will be admitted there, and must not
     /// count as new.
-    pub(crate) fn move_out(&mut self, series: u64, services: ServiceKeys) {
-        self.release(series, services);
-        self.added.subtract(series);
+    pub(crate) fn move_out(&mut self, charge: Charge) {
+        self.release(charge);
+        self.added.subtract(charge.series);
     }
 
     /// Prepares for moving the label sets of a table. They may take all but the reserve, or as much as
@@ -212,7 +239,7 @@ impl Limiter {
         admitted
     }
 
-    /// Returns whether one of some services has more than its share, because others have grown since its label
+    /// Returns whether the service of a label set has more than its share, because others have grown since its label
     /// sets were admitted.
     pub(crate) fn exceeds_share(&self, services: impl FnOnce() -> ServiceKeys) -> bool {
         let (limits, taken) = (self.limits, self.unavailable());
@@ -224,8 +251,7 @@ impl Limiter {
                 || exceeds(has.entities, taken.entities, limits.max_active_entities)
         };
         // No service has more than the tenant, which saves hashing names far from the limit.
-        exceeds(self.own)
-            && (services().into_iter().flatten()).any(|key| exceeds(self.of_service(key)))
+        exceeds(self.own) && exceeds(self.shares.charged(services()))
     }
 
     /// Returns whether the total exceeds a limit, and not only because of overflow series.
@@ -265,8 +291,16 @@ impl Limiter {
 
     /// Counts an overflow slot that starts, changes or ends.
     pub(crate) fn change_overflow(&mut self, before: Option<Claim>, now: Option<Claim>) {
-        before.into_iter().for_each(|it| self.reserve.remove(it));
-        now.into_iter().for_each(|it| self.reserve.add(it));
+        if let Some(claim) = before {
+            self.reserve.remove(claim);
+            self.totals
+                .refer(claim.total, claim.class != Class::Borrowed, -1);
+        }
+        if let Some(claim) = now {
+            self.reserve.add(claim);
+            self.totals
+                .refer(claim.total, claim.class != Class::Borrowed, 1);
+        }
         let [series_before, series] = [before, now].map(|it| it.map_or(0, Claim::series));
         self.added.series += series.saturating_sub(series_before);
         self.added.entities += u64::from(before.is_none() && now.is_some());
@@ -274,7 +308,7 @@ impl Limiter {
 
     /// Does the same as [`move_out`](Self::move_out) for an overflow slot.
     pub(crate) fn move_out_overflow(&mut self, claim: Claim) {
-        self.reserve.remove(claim);
+        self.change_overflow(Some(claim), None);
         self.added.subtract(claim.series());
     }
 
@@ -288,29 +322,41 @@ impl Limiter {
 
     /// Returns the part of the limits that a new label set cannot have.
     fn unavailable(&self) -> Counts {
-        let withheld = self.reserve.withheld();
-        Counts {
-            series: self.own.series + withheld.series,
-            entities: self.own.entities + withheld.entities,
-        }
-    }
-
-    fn of_service(&self, key: u64) -> Counts {
-        self.services.get(&key).copied().unwrap_or_default()
+        self.own.plus(self.reserve.withheld())
     }
 }
 
 impl Counts {
+    /// Returns the counts of one label set.
+    fn one(series: u64) -> Self {
+        Self {
+            series,
+            entities: 1,
+        }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            series: self.series + other.series,
+            entities: self.entities + other.entities,
+        }
+    }
+
+    fn minus(self, other: Self) -> Self {
+        Self {
+            series: self.series.saturating_sub(other.series),
+            entities: self.entities.saturating_sub(other.entities),
+        }
+    }
+
     /// Adds one label set.
     fn add(&mut self, series: u64) {
-        self.series += series;
-        self.entities += 1;
+        *self = self.plus(Self::one(series));
     }
 
     /// Subtracts one label set.
     fn subtract(&mut self, series: u64) {
-        self.series = self.series.saturating_sub(series);
-        self.entities = self.entities.saturating_sub(1);
+        *self = self.minus(Self::one(series));
     }
 }
 
@@ -363,6 +409,14 @@ mod tests {
 
     const UNSHARED: ServiceKeys = [None, None];
 
+    fn charge(series: u64, services: ServiceKeys) -> Charge {
+        Charge {
+            series,
+            services,
+            total: None,
+        }
+    }
+
     #[test]
     fn limiter_type_selects_the_limit_on_series_or_on_label_sets() {
         for (limiter_type, want) in [
@@ -389,10 +443,10 @@ mod tests {
     fn label_sets_are_admitted_whole() {
         let mut limiter = Limiter::default();
         limiter.limits.max_active_series = 20;
-        assert!(limiter.admit(19, UNSHARED));
-        assert!(!limiter.admit(2, UNSHARED));
-        assert!(limiter.admit(1, UNSHARED));
-        limiter.release(19, UNSHARED);
+        assert!(limiter.admit(charge(19, UNSHARED)));
+        assert!(!limiter.admit(charge(2, UNSHARED)));
+        assert!(limiter.admit(charge(1, UNSHARED)));
+        limiter.release(charge(19, UNSHARED));
         let counts = |series, entities| Counts { series, entities };
         assert_eq!(limiter.active(), counts(1, 1));
         assert_eq!(limiter.added(), counts(20, 2));
@@ -405,7 +459,9 @@ mod tests {
         let mut admitted = |service, wanted| {
             let places = 0..wanted;
             let service = [Some(service), None];
-            places.filter(|_| limiter.admit(10, service)).count()
+            places
+                .filter(|_| limiter.admit(charge(10, service)))
+                .count()
         };
         let [noisy, quiet, second, last, late] = [1, 2, 3, 4, 5];
         assert_eq!(admitted(noisy, 200), 90);
@@ -417,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn call_needs_room_for_its_client_and_its_server() {
+    fn calls_are_charged_to_the_larger_service() {
         for noisy_side in [0, 1] {
             let mut limiter = Limiter::default();
             limiter.limits.max_active_entities = 100;
@@ -425,10 +481,10 @@ mod tests {
             let mut call = |other| {
                 let mut services = [Some(noisy), Some(other)];
                 services.rotate_right(noisy_side);
-                limiter.admit(1, services)
+                limiter.admit(charge(1, services))
             };
             assert_eq!((1..=200).filter(|other| call(*other)).count(), 90);
-            assert!(limiter.admit(1, [Some(300), Some(301)]));
+            assert!(limiter.admit(charge(1, [Some(300), Some(301)])));
         }
     }
 
@@ -436,9 +492,9 @@ mod tests {
     fn label_sets_themselves_can_be_limited() {
         let mut limiter = Limiter::default();
         limiter.limits.max_active_entities = 2;
-        assert!(limiter.admit(1_000, UNSHARED) && limiter.admit(1, UNSHARED));
-        assert!(!limiter.admit(1, UNSHARED));
-        limiter.release(1, UNSHARED);
-        assert!(limiter.admit(1, UNSHARED));
+        assert!(limiter.admit(charge(1_000, UNSHARED)) && limiter.admit(charge(1, UNSHARED)));
+        assert!(!limiter.admit(charge(1, UNSHARED)));
+        limiter.release(charge(1, UNSHARED));
+        assert!(limiter.admit(charge(1, UNSHARED)));
     }
 }

@@ -186,13 +186,13 @@ impl Table {
         if self.successor.is_some() {
             return true;
         }
-        let (series, services) = (self.schema.series(), self.schema.services(labels));
+        let charge = self.schema.charge(labels);
         if self.is_live() {
-            return limiter.admit(series, services);
+            return limiter.admit(charge);
         }
         // Late counts end with the next collection, so they never become active series. They must keep their
         // labels, because a restored table does not know which of them is the status.
-        limiter.readmit(series, services);
+        limiter.readmit(charge);
         true
     }
 
@@ -211,7 +211,7 @@ impl Table {
         if is_overflow {
             return Some(self.readmit_overflow(labels, omits_histograms, limiter, 0));
         }
-        limiter.readmit(self.schema.series(), self.schema.services(labels));
+        limiter.readmit(self.schema.charge(labels));
         if self.schema.limits_labels() {
             limiter.labels.add(labels);
         }
@@ -280,7 +280,7 @@ impl Table {
         }
         if let Some(slot) = self.slots.get_mut(number) {
             if self.successor.is_none() && !slot.head.is_overflow {
-                limiter.release(self.schema.series(), self.schema.services(slot.labels()));
+                limiter.release(self.schema.charge(slot.labels()));
             }
             let is_overflow = slot.head.is_overflow;
             slot.end();

@@ -151,6 +151,8 @@ impl Tables {
         self.limiter.rearranging(|limiter| {
             let tables = self.list.iter_mut();
             let mut evicted: Vec<_> = tables.map(|it| (it.evict_overflow(limiter), it)).collect();
+            // Totals can borrow, so they leave the reserve to the slots that cannot.
+            evicted.sort_by_key(|(_, table)| table.schema.has_totals());
             // All names come before any histogram.
             for (slots, table) in &mut evicted {
                 for (number, class) in slots {

@@ -97,7 +97,9 @@ pub(super) fn limited(limit: u64, recorded: &Outcome, ours: &Outcome) -> Vec<Str
             ));
         }
     }
-    let active: usize = slots.values().map(BTreeSet::len).sum();
+    // Label sets end when the totals of services need their room.
+    let all: usize = slots.values().map(BTreeSet::len).sum();
+    let active = all.saturating_sub(ours.ended);
     if active as u64 > limit.max(SMALLEST_LIMIT) {
         differences.push(format!("{active} series, the limit is {limit}"));
     }

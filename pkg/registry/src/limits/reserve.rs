@@ -1,7 +1,7 @@
 //! The reserve: the part of a limit that is kept for overflow series, and the order in which they give
 //! up detail when it runs short. See docs/internals/adr/0037-reserve-for-overflow-series.md.
 
-use super::{Counts, Limits};
+use super::{Counts, Limits, Total};
 
 /// The least reserve of a limit on series and of a limit on label sets, unless that is more than half
 /// of the limit. With a tenth of a small limit, hardly any service could keep its name.
@@ -19,6 +19,8 @@ pub(crate) enum Class {
     Failure,
     /// It names services, and must leave as much room for failures as it takes.
     Other,
+    /// It is the total of a service for which the reserve has no room. It takes that of ordinary label sets.
+    Borrowed,
     /// It exists from before a change of limits or labels, has no place in the reserve, and ends soon.
     Excess,
 }
@@ -31,6 +33,8 @@ pub(crate) struct Claim {
     pub(crate) essential: u64,
     /// The number of series of its optional histograms; 0 if it does without them.
     pub(crate) histograms: u64,
+    /// The total of a service that it counts, if any.
+    pub(crate) total: Option<Total>,
 }
 
 /// The overflow slots of all tables, counted against the reserves of both limits.
@@ -52,6 +56,8 @@ struct Account {
     failures: u64,
     others: u64,
     histograms: u64,
+    /// What totals take in addition to `size`.
+    borrowed: u64,
     excess: u64,
 }
 
@@ -82,19 +88,30 @@ impl Reserve {
         self.used
     }
 
+    /// Returns the size, including what totals have borrowed.
     pub(crate) fn size(&self) -> Counts {
         Counts {
-            series: self.series.size,
-            entities: self.entities.size,
+            series: self.series.size + self.series.borrowed,
+            entities: self.entities.size + self.entities.borrowed,
         }
     }
 
     /// Returns the part of the limits that other label sets cannot have.
     pub(crate) fn withheld(&self) -> Counts {
-        Counts {
-            series: self.series.size + self.series.excess,
-            entities: self.entities.size + self.entities.excess,
-        }
+        self.size().plus(Counts {
+            series: self.series.excess,
+            entities: self.entities.excess,
+        })
+    }
+
+    pub(crate) fn has_borrowed(&self) -> bool {
+        self.entities.borrowed > 0
+    }
+
+    /// Returns whether totals could borrow this much altogether.
+    pub(super) fn leaves_room_for(&self, totals: Counts) -> bool {
+        let fits = |of: &Account, totals| of.limit == 0 || of.size + totals <= of.limit;
+        fits(&self.series, totals.series) && fits(&self.entities, totals.entities)
     }
 
     /// Returns how many more slots of a class fit, if each has `essential` series.
@@ -162,6 +179,7 @@ impl Account {
             Class::Excess => 0,
             _ if self.limit == 0 => u64::MAX,
             Class::Shared => u64::MAX,
+            Class::Borrowed => self.limit.saturating_sub(self.size + self.borrowed),
             Class::Failure => for_failures,
             // A new slot needs its room twice: once for itself, and once to keep for failures.
             Class::Other => for_failures.min(free.saturating_sub(self.others) / 2),
@@ -174,6 +192,7 @@ impl Account {
             Class::Shared => {}
             Class::Failure => change(&mut self.failures, essential),
             Class::Other => change(&mut self.others, essential),
+            Class::Borrowed => change(&mut self.borrowed, essential),
             Class::Excess => return change(&mut self.excess, essential + histograms),
         }
         change(&mut self.histograms, histograms);

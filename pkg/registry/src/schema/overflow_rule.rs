@@ -4,16 +4,16 @@
 use model::LabelSet;
 
 use super::{Column, MetricKind, Schema};
-use crate::fingerprint::hash_label;
-use crate::limits::{Counts, ServiceKeys};
+use crate::fingerprint::{hash_labels, hash_pairs};
+use crate::limits::{Charge, Counts, ServiceKeys, Total};
 
 /// What the overflow series of a table keep.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct OverflowRule {
     /// The labels with the names of the services that share the limits, at most two.
     pub(crate) services: Vec<String>,
-    /// A label with few values that is kept together with the names of services.
-    pub(crate) kind: Option<String>,
+    /// The labels with few values that are kept together with the names of services.
+    pub(crate) kinds: Vec<String>,
     /// The label that all overflow series keep.
     status: Option<StatusLabel>,
     /// The name of the counter of failures.
@@ -47,10 +47,10 @@ impl Schema {
         self
     }
 
-    /// Keeps a label in the overflow series that name services. It may only have a few values.
+    /// Keeps one more label in the overflow series that name services. It may only have a few values.
     #[must_use]
     pub fn keeping_kind(mut self, label: &str) -> Self {
-        self.overflow.kind = Some(label.to_owned());
+        self.overflow.kinds.push(label.to_owned());
         self
     }
 
@@ -85,9 +85,47 @@ impl Schema {
     /// Returns the services that a label set belongs to. There are none if services do not share
     /// the limits. All spans without a service count as one.
     pub(crate) fn services(&self, labels: LabelSet<'_>) -> ServiceKeys {
-        let key = |name: &String| hash_label(name, labels.get(name).unwrap_or(""));
+        let key = |name: &String| {
+            // The label `job` has the namespace before the name. A name can have slashes, too, so only its last part
+            // is the same in all tables.
+            let mut parts = labels.get(name).unwrap_or("").rsplit('/');
+            hash_labels(parts.find(|it| !it.is_empty()).unwrap_or("").as_bytes())
+        };
         let mut keys = self.overflow.services.iter().map(key);
         [keys.next(), keys.next()]
+    }
+
+    /// Returns what an ordinary label set takes of the limits.
+    pub(crate) fn charge(&self, labels: LabelSet<'_>) -> Charge {
+        Charge {
+            series: self.series,
+            services: self.services(labels),
+            total: self.total(labels),
+        }
+    }
+
+    /// Returns whether the overflow series are totals of services. Those of calls and gauges are not.
+    pub(crate) fn has_totals(&self) -> bool {
+        self.overflow.services.len() == 1
+            && self.series > self.optional_series()
+            && self
+                .metrics()
+                .all(|metric| metric.kind != MetricKind::Gauge)
+    }
+
+    /// Returns the total for the labels of an ordinary slot or an overflow slot.
+    pub(crate) fn total(&self, labels: LabelSet<'_>) -> Option<Total> {
+        let (rule, metric) = (
+            &self.overflow,
+            self.metrics().next().filter(|_| self.has_totals())?,
+        );
+        let names = rule.services.iter().chain(&rule.kinds);
+        let kept = names.map(|name| (name.as_str(), labels.get(name).unwrap_or("")));
+        let kept = kept.chain(rule.status(labels, false));
+        let series = self.series - self.optional_series();
+        // A table and its successor can differ in size, and a key must stand for one size.
+        let key = hash_pairs(kept.chain([("__name__", metric.name.as_str())])) ^ series;
+        Some(Total { key, series })
     }
 
     /// Returns the number of series of a label set that overflow series can do without. A histogram

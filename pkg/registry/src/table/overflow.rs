@@ -1,14 +1,16 @@
 //! Overflow slots: they hold the counts of label sets over the limits, within the reserve. They always
-//! keep the status. While there is room, they also keep the names of services, and histograms.
+//! keep the status. While there is room, they also keep the names of services, and histograms. The totals of
+//! services can also borrow the room of ordinary label sets, which the next collection then evicts.
 
 use std::collections::{BTreeMap, HashMap};
-use std::slice;
+use std::{iter, slice};
 
 use model::{LabelSet, LabelSetBuf};
 use telemetry::Expected;
 
 use super::{END_SOON_MS, Table};
-use crate::limits::{Claim, Class, Limiter, ServiceKeys};
+use crate::fingerprint::hash_label;
+use crate::limits::{Claim, Class, Limiter};
 use crate::slots::SlotState;
 
 /// The label of overflow series.
@@ -38,13 +40,13 @@ impl Table {
         let mut buffer = std::mem::take(&mut self.overflows.buffer);
         let number = (0..3).find_map(|attempt| {
             let rule = &self.schema.overflow;
-            let (services, kind) = match attempt {
-                0 => (rule.services.as_slice(), rule.kind.as_ref()),
-                1 => (slice::from_ref(self.busier_side(labels)?), None),
-                _ => (&[][..], None),
+            let (services, kinds) = match attempt {
+                0 => (rule.services.as_slice(), rule.kinds.as_slice()),
+                1 => (slice::from_ref(self.busier_side(labels)?), &[][..]),
+                _ => (&[][..], &[][..]),
             };
             buffer.clear();
-            for name in services.iter().chain(kind) {
+            for name in services.iter().chain(kinds) {
                 buffer.push(name, labels.get(name).unwrap_or(""));
             }
             // Last, so that they win if settings give another label the same name.
@@ -100,7 +102,8 @@ impl Table {
         // calls leaves room for those of others.
         let call = self.call(labels).into_iter().flatten();
         let taken = call.map(|service| self.overflows.calls_of(service)).max();
-        if self.free_overflow_slots(class, limiter) <= taken.unwrap_or(0) {
+        let class = self.place(class, taken.unwrap_or(0), limiter)?;
+        if class == Class::Borrowed && !limiter.can_book(self.schema.total(labels)?) {
             return None;
         }
         if let Some(number) = in_use {
@@ -157,7 +160,7 @@ impl Table {
         };
         let has_failures = self.schema.overflow.has_failures(&self.schema, slot.row());
         let class = self.class_of(slot.labels(), has_failures || former == Class::Failure);
-        if self.free_overflow_slots(class, limiter) > 0 {
+        if let Some(class) = self.place(class, 0, limiter) {
             let claim = Claim {
                 histograms: 0,
                 ..self.claim_of(number, class)
@@ -233,8 +236,11 @@ impl Table {
 
     fn claim_of(&self, number: u32, class: Class) -> Claim {
         let optional = self.schema.optional_series();
+        let slot = self.slots.get(number);
+        let slot = slot.filter(|_| !matches!(class, Class::Shared | Class::Excess));
         Claim {
             class,
+            total: slot.and_then(|slot| self.schema.total(slot.labels())),
             essential: self.schema.series() - optional,
             histograms: if self.omits_histograms(number) {
                 0
@@ -260,7 +266,7 @@ impl Table {
     /// to them, as those of the first and second 0.1.0, which lack the status.
     fn class_of(&self, labels: LabelSet<'_>, has_failures: bool) -> Class {
         let rule = &self.schema.overflow;
-        let is_name = |name: &str| rule.services.iter().chain(&rule.kind).any(|it| it == name);
+        let is_name = |name: &str| rule.services.iter().chain(&rule.kinds).any(|it| it == name);
         let status = rule.status(labels, has_failures);
         let mut further = labels
             .iter()
@@ -279,17 +285,21 @@ impl Table {
         }
     }
 
-    fn free_overflow_slots(&self, class: Class, limiter: &Limiter) -> u64 {
+    /// Returns the class in which more than `kept_free` slots are free: the wanted one, or that of totals which borrow.
+    fn place(&self, wanted: Class, kept_free: u64, limiter: &Limiter) -> Option<Class> {
         let essential = self.schema.series() - self.schema.optional_series();
-        limiter.reserve().free_slots(class, essential)
+        let can_borrow = wanted != Class::Excess && self.schema.has_totals();
+        let mut classes = iter::once(wanted).chain(can_borrow.then_some(Class::Borrowed));
+        classes.find(|class| limiter.reserve().free_slots(*class, essential) > kept_free)
     }
 
     /// Returns the keys of client and server, if the labels name both.
     fn call(&self, labels: LabelSet<'_>) -> Option<[u64; 2]> {
-        let names = &self.schema.overflow.services;
-        let has_both = names.len() == 2 && names.iter().all(|name| labels.get(name).is_some());
-        let [client, server]: ServiceKeys = has_both.then(|| self.schema.services(labels))?;
-        Some([client?, server?])
+        let [client, server] = self.schema.overflow.services.as_slice() else {
+            return None;
+        };
+        let key = |name: &str| Some(hash_label(name, labels.get(name)?));
+        Some([key(client)?, key(server)?])
     }
 
     /// Returns the label of the side of a call that is in more slots.

@@ -23,6 +23,10 @@ impl Tables {
     /// [evicted value](crate::table::Table::has_evicted_value) have to end, too.
     pub(crate) fn select_evictions(&mut self, now_ms: i64) -> HashSet<(usize, u32)> {
         self.evict_label_values(now_ms);
+        if self.limiter.reserve().has_borrowed() && self.limiter.is_exceeded() {
+            // The reserve may have room for these totals by now, or histograms that can give way.
+            self.recount_overflow();
+        }
         self.beyond_series_limit(now_ms)
     }
 
@@ -67,20 +71,24 @@ impl Tables {
             let schema = &table.schema;
             ranking.extend(table.counted(0..table.slots.len()).map(|slot| {
                 let is_unused = slot.head.updated_ms < now_ms - UNUSED_MS;
-                let rank = (is_unused, rate(slot, schema, now_ms));
-                let room = (schema.series(), schema.services(slot.labels()));
-                (rank, room, (index, slot.number))
+                let charge = schema.charge(slot.labels());
+                let tier = (is_unused, self.limiter.gains_by_evicting(charge));
+                let rank = (tier, rate(slot, schema, now_ms));
+                (rank, charge, slot.head.updated_ms, (index, slot.number))
             }));
         }
         ranking.sort_by(|(a, ..), (b, ..)| a.0.cmp(&b.0).then(b.1.total_cmp(&a.1)));
         self.limiter.rearranging(|limiter| {
-            for (_, (series, services), _) in &ranking {
-                limiter.release(*series, *services);
+            for (_, charge, ..) in &ranking {
+                limiter.release(*charge);
             }
-            ranking.retain(|(_, (series, services), _)| !limiter.admit(*series, *services));
+            ranking.retain(|(_, charge, ..)| !limiter.admit(*charge));
+            for (_, charge, updated_ms, _) in &ranking {
+                limiter.hold_total(*charge, *updated_ms);
+            }
             // They count against the limits until they have ended.
-            for (_, (series, services), _) in &ranking {
-                limiter.readmit(*series, *services);
+            for (_, charge, ..) in &ranking {
+                limiter.readmit(*charge);
             }
         });
         ranking.into_iter().map(|(.., slot)| slot).collect()

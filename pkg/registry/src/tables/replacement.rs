@@ -49,7 +49,7 @@ impl Tables {
             table.schema = Arc::clone(&schema);
             table.phase = Phase::Live;
             for slot in table.counted(0..table.slots.len()) {
-                limiter.readmit(schema.series(), schema.services(slot.labels()));
+                limiter.readmit(schema.charge(slot.labels()));
             }
         }
         self.recount_overflow();
@@ -171,7 +171,7 @@ fn added_parts(old: &Schema, new: &Schema) -> Vec<(u8, Part)> {
 
 fn remove_from_limits(table: &Table, limiter: &mut Limiter) {
     for slot in table.counted(0..table.slots.len()) {
-        limiter.move_out(table.schema.series(), table.schema.services(slot.labels()));
+        limiter.move_out(table.schema.charge(slot.labels()));
     }
 }
 

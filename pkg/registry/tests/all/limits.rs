@@ -324,7 +324,7 @@ fn new_service_at_a_full_limit_keeps_its_name() {
     assert_eq!(written.total(), 9.0);
 }
 
-/// Clients can invent any number of service names, and the reserve has room for a limited number.
+/// Clients can invent any number of service names, and the totals of earlier services keep their room.
 #[test]
 fn services_beyond_the_reserve_share_an_overflow_series() {
     let (registry, table) = nearly_full(1);

@@ -11,6 +11,8 @@ use spanmill_registry::{
     Registry, Schema, Snapshot, SnapshotHeader, TableId, Update,
 };
 
+mod services;
+
 const INTERVAL_MS: i64 = 15_000;
 const STALE_MS: i64 = 900_000;
 
@@ -32,6 +34,8 @@ struct Destination {
     live: BTreeMap<(String, String), f64>,
     /// The increase of each series since its first sample.
     increases: BTreeMap<(String, String), f64>,
+    /// The change in the number of live series at each time.
+    changes: BTreeMap<i64, i64>,
 }
 
 impl SampleSink for Destination {
@@ -42,20 +46,30 @@ impl SampleSink for Destination {
     fn series(&mut self, series: Series<'_>, points: &[Point], _: Option<Exemplar>) {
         let name = format!("{}{}", series.name, series.le.unwrap_or(""));
         for point in points {
-            self.sample(&name, (!point.is_stale()).then_some(point.value));
+            self.sample(
+                &name,
+                point.timestamp_ms,
+                (!point.is_stale()).then_some(point.value),
+            );
         }
     }
 
     fn histogram(&mut self, name: &str, samples: &[HistogramSample<'_>], _: &[Exemplar]) {
         for sample in samples {
-            self.sample(name, (!sample.sum.is_nan()).then_some(sample.count));
+            self.sample(
+                name,
+                sample.timestamp_ms,
+                (!sample.sum.is_nan()).then_some(sample.count),
+            );
         }
     }
 }
 
 impl Destination {
-    fn sample(&mut self, name: &str, value: Option<f64>) {
+    fn sample(&mut self, name: &str, at_ms: i64, value: Option<f64>) {
         let id = (name.to_owned(), self.labels.clone());
+        *self.changes.entry(at_ms).or_default() +=
+            i64::from(value.is_some()) - i64::from(self.live.contains_key(&id));
         let Some(value) = value else {
             self.live.remove(&id);
             return;
@@ -72,6 +86,15 @@ impl Destination {
             of == name && labels.iter().all(|it| has.contains(&format!("{it},")))
         });
         series.map(|(_, increase)| increase).sum()
+    }
+
+    /// Returns the most series that a query finds at any time.
+    fn peak(&self) -> u64 {
+        let live = self.changes.values().scan(0, |live, change| {
+            *live += change;
+            Some(*live as u64)
+        });
+        live.max().unwrap_or(0)
     }
 
     fn counts(&self) -> (u64, u64) {
@@ -206,7 +229,7 @@ impl Tenant {
         self.now_ms += INTERVAL_MS;
         let collection = Collection {
             now_ms: self.now_ms,
-            zero_ms: self.now_ms - 1,
+            zero_ms: self.now_ms - 1_000,
             exemplars_from_ms: 0,
             idle_since_ms: self.now_ms - STALE_MS,
             consumers: &[Consumer::RemoteWrite],
@@ -292,10 +315,10 @@ fn failures_keep_their_names_when_successes_have_filled_their_part_of_the_reserv
 }
 
 #[test]
-fn services_beyond_the_reserve_share_series_that_keep_the_status() {
+fn services_beyond_the_limit_share_series_that_keep_the_status() {
     let mut tenant = Tenant::with_limit(1_000);
     tenant.fill();
-    for number in 0..200 {
+    for number in 0..400 {
         tenant.span(&format!("s{number}"), "/", "error");
         tenant.span(&format!("s{number}"), "/", &format!("invented{number}"));
         tenant.call(&format!("c{number}"), &format!("s{number}"), "/", true);
@@ -303,28 +326,30 @@ fn services_beyond_the_reserve_share_series_that_keep_the_status() {
     assert!(tenant.collect() <= 1_000);
     let (destination, shared) = (&tenant.destination, "metric_overflow=true,status=error,");
     assert!(destination.live[&("calls".to_owned(), shared.to_owned())] > 150.0);
-    assert_eq!(destination.increase("calls", &["status=error"]), 200.0);
-    assert_eq!(destination.increase("requests_failed", &[]), 200.0);
+    assert_eq!(destination.increase("calls", &["status=error"]), 400.0);
+    assert_eq!(destination.increase("requests_failed", &[]), 400.0);
 }
 
 /// The table in docs/internals/series-limit.md.
 #[test]
-fn reserve_has_room_for_the_documented_number_of_names() {
+fn limit_has_room_for_the_documented_number_of_names() {
     for (limit, want) in [
         (8, [0, 0]),
-        (100, [10, 21]),
-        (1_000, [23, 46]),
-        (10_000, [248, 496]),
+        (100, [35, 46]),
+        (1_000, [473, 496]),
+        (10_000, [4_748, 4_996]),
     ] {
         let mut tenant = Tenant::with_limit(limit);
         tenant.registry.retire_table(&tenant.tables[2]);
-        let named = ["unset", "error"].map(|status| {
-            for _ in 0..3 {
-                (0..1_000).for_each(|number| tenant.span(&number.to_string(), "/", status));
+        let named = [&["unset"][..], &["unset", "error"]].map(|statuses| {
+            for _ in 0..6 {
+                for status in statuses {
+                    (0..limit / 2).for_each(|it| tenant.span(&it.to_string(), "/", status));
+                }
                 assert!(tenant.collect() <= limit);
             }
             let live = tenant.destination.live.keys();
-            live.filter(|(name, labels)| name == "calls" && labels.contains("true,service="))
+            live.filter(|(name, labels)| name == "calls" && labels.contains("service="))
                 .count()
         });
         assert_eq!(named, want, "{limit}");
@@ -483,7 +508,7 @@ fn limit_on_label_values_does_not_replace_the_status() {
 }
 
 /// forall limits from the smallest, histograms, floods, helpers, restarts, changes of bounds and pauses:
-/// destinations and scrapers never have more than the limit, and their counters miss nothing.
+/// destinations and scrapers have at most the limit after each collection, and their counters miss nothing.
 #[test]
 fn forall_histories_the_cap_holds_and_no_failure_is_lost() {
     for seed in 0..96 {
@@ -553,10 +578,10 @@ fn forall_histories_the_cap_holds_and_no_failure_is_lost() {
                 ),
                 limit => assert!(series <= limit, "{series}: {what}"),
             };
+            tenant.collect();
             let active = tenant.registry.active();
             check((active.series, active.entities));
             check(tenant.scraped());
-            tenant.collect();
             check(tenant.destination.counts());
             let received = [
                 tenant.destination.increase("calls", &[]),

@@ -9,6 +9,7 @@ mod destination;
 mod rare_histories;
 mod replaced_home;
 mod scraper;
+mod service_totals;
 mod settings;
 mod traffic;
 
@@ -171,6 +172,22 @@ impl Run {
         };
         (0..TENANTS).for_each(|tenant| run.apply_settings(tenant));
         run
+    }
+
+    /// Plays a history to its end, with all checks.
+    fn checked(
+        is_cluster: bool,
+        has_scraper: bool,
+        history: &[Event],
+    ) -> Result<Self, TestCaseError> {
+        let mut run = Self::new(is_cluster, has_scraper);
+        for event in history {
+            run.play(event);
+            run.note_reports()?;
+            run.check_limits()?;
+        }
+        run.check_totals()?;
+        Ok(run)
     }
 
     fn play(&mut self, event: &Event) {
@@ -427,13 +444,7 @@ fn histories() -> impl Strategy<Value = Vec<Event>> {
 }
 
 fn check(is_cluster: bool, has_scraper: bool, history: &[Event]) -> Result<(), TestCaseError> {
-    let mut run = Run::new(is_cluster, has_scraper);
-    for event in history {
-        run.play(event);
-        run.note_reports()?;
-        run.check_limits()?;
-    }
-    run.check_totals()
+    Run::checked(is_cluster, has_scraper, history).map(drop)
 }
 
 proptest! {

@@ -54,7 +54,19 @@ fn sum(series: &BTreeMap<String, f64>, parts: &[&str]) -> f64 {
 async fn cap_holds_and_failures_show_from_a_limit_of_eight() {
     for limit in 1..=120 {
         let series = after_an_outage(limit, |_| {}).await;
-        assert!(series.len() as u64 <= limit.max(8), "{limit}: {series:?}");
+        // No collection has evicted the label sets whose room the totals of services have taken.
+        let overflow = series
+            .keys()
+            .filter(|it| it.contains("metric_overflow"))
+            .count() as u64;
+        assert!(overflow <= limit.max(8), "{limit}: {series:?}");
+        assert!(
+            series.len() as u64 - overflow <= limit.div_ceil(2),
+            "{limit}: {series:?}"
+        );
+        if limit >= 50 {
+            assert_eq!(sum(&series, &[CALLS, "service=\"bank\""]), 3.0, "{limit}");
+        }
         let sums = [&[CALLS][..], &[CALLS, ERROR], &[FAILED]].map(|parts| sum(&series, parts));
         assert_eq!(sums, [1_011.0, 2.0, 1.0], "{limit}");
     }

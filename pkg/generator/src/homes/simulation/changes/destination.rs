@@ -80,7 +80,9 @@ impl Quantity {
     ];
 
     fn selects(self, labels: &Labels, name: &str, samples: &Samples) -> bool {
-        let is_of_spans = samples.kind == MetricType::Histogram && !name.contains("service_graph");
+        let is_of_spans = samples.kind == MetricType::Histogram
+            && !name.contains("service_graph")
+            && !name.starts_with("traces_requests");
         match self {
             Self::Calls => name.ends_with("calls_total"),
             Self::Errors => {
@@ -150,10 +152,22 @@ impl Destination {
         let selected = self
             .of(tenant)
             .filter(|(labels, name, samples)| quantity.selects(labels, name, samples));
-        let steps = selected.flat_map(|(.., samples)| samples.steps());
-        steps
-            .map(|(before, next)| if next < before { next } else { next - before })
-            .sum()
+        selected.map(|(.., samples)| samples.increase()).sum()
+    }
+
+    /// Does the same for the series of a metric that have some labels.
+    pub(super) fn increase_of(
+        &self,
+        tenant: &TenantId,
+        metric: &str,
+        wanted: &[(&str, &str)],
+    ) -> f64 {
+        let selected = self.of(tenant).filter(|(labels, name, _)| {
+            let has =
+                |(name, value): &(&str, &str)| labels.get(*name).is_some_and(|it| it == value);
+            *name == metric && wanted.iter().all(has)
+        });
+        selected.map(|(.., samples)| samples.increase()).sum()
     }
 
     /// Describes the series of a quantity, for the message of a failure.
@@ -236,6 +250,11 @@ impl Destination {
 impl Samples {
     fn is_active(&self) -> bool {
         !self.points.last().unwrap().is_stale()
+    }
+
+    fn increase(&self) -> f64 {
+        let step = |(before, next)| if next < before { next } else { next - before };
+        self.steps().map(step).sum()
     }
 
     /// Returns each value with the one before it. A range has no staleness markers.

@@ -42,8 +42,12 @@ pub(super) struct Truth {
 
 impl Burst {
     pub(super) fn any() -> impl Strategy<Value = Self> {
+        Self::to_one_of(3)
+    }
+
+    pub(super) fn to_one_of(services: u8) -> impl Strategy<Value = Self> {
         let names = prop_oneof![3 => 1..3_u8, 1 => 3..20_u8];
-        let parts = (0..3_u8, names, any::<bool>(), any::<bool>(), 0..10_u8);
+        let parts = (0..services, names, any::<bool>(), any::<bool>(), 0..10_u8);
         parts.prop_map(|(service, names, fails, has_cluster, speed)| Self {
             service,
             names,
@@ -68,6 +72,18 @@ impl Burst {
             fails: true,
             ..self
         }
+    }
+
+    pub(super) fn server(self) -> String {
+        format!("service-{}", self.service)
+    }
+
+    pub(super) fn calls(self) -> f64 {
+        f64::from(self.names)
+    }
+
+    pub(super) fn failures(self) -> f64 {
+        if self.fails { self.calls() } else { 0.0 }
     }
 
     pub(super) fn push(self, tenant: &TenantId, now_ns: u64) -> Push {
@@ -104,10 +120,7 @@ impl Burst {
                 ..ResourceSpans::default()
             }
         };
-        let resource_spans = vec![
-            side("shop", false),
-            side(&format!("service-{}", self.service), true),
-        ];
+        let resource_spans = vec![side("shop", false), side(&self.server(), true)];
         Push {
             tenant: tenant.clone(),
             request: ExportTraceServiceRequest { resource_spans }
