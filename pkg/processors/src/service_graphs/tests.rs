@@ -474,6 +474,32 @@ fn call_through_excluded_proxies_makes_no_edge() {
 }
 
 #[test]
+fn message_stays_on_its_edge_if_its_first_span_is_excluded() {
+    let trace = |is_filtered| {
+        let mut spans = vec![plain_span("a", Kind::Producer, Parent::None, false)];
+        for service in ["b", "c"] {
+            spans.push(plain_span(
+                service,
+                Kind::Consumer,
+                Parent::At(0),
+                is_filtered,
+            ));
+            spans.push(plain_span(service, Kind::Internal, Parent::At(0), false));
+        }
+        Trace(spans)
+    };
+    for processors in [&DEFAULTS, &QUEUE_NODES] {
+        let [filtered, all] = [true, false].map(|is_filtered| {
+            let delivery = (0..MAX_SPANS)
+                .map(|at| (at, Then::SendAndRestore))
+                .collect();
+            deliver(processors, &trace(is_filtered), delivery, false, usize::MAX)
+        });
+        assert_eq!(filtered, all);
+    }
+}
+
+#[test]
 fn excluded_call_takes_no_external_node_and_hides_its_late_server() {
     let mut config = TenantConfig {
         processors: [Processor::ServiceGraphs].into(),

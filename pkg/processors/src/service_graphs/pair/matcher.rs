@@ -294,7 +294,8 @@ impl Matcher<'_> {
         let (caller, is_client_last) = (client.half(), client.since_ms() > self.now_ms);
         let is_first = is_first_callee(client.called(), &labels);
         let sides = [(&caller, &client_labels), (&half, &labels)];
-        if !self.record_call(position, trace, connection(&caller, &half), sides) {
+        let Some(connection) = self.record_call(position, trace, connection(&caller, &half), sides)
+        else {
             // Another span of the service was matched already. This one waits in case the trace is
             // sent again with the same ids, which repeats all of its calls.
             let mut server = PendingSpan::new(&half, Some(labels), self.now_ms);
@@ -302,7 +303,7 @@ impl Matcher<'_> {
             let is_parent = self.rules.keeps_parents() && half.span_id != [0; 8];
             self.wait(server, trace, Indexes::new(is_parent, true));
             return;
-        }
+        };
         self.shard.advance(position, Transition::Settle);
         if self.rules.count_unpaired {
             self.edges
@@ -313,7 +314,7 @@ impl Matcher<'_> {
         }
         self.keep_server_as_parent(&half, trace, &labels);
         let last = if is_client_last { &caller } else { &half };
-        self.complete_pair((&caller, client_labels), (&half, labels), last);
+        self.complete_pair(connection, (&caller, client_labels), (&half, labels), last);
     }
 
     /// Adds an internal span. Servers that wait for it now wait for its parent instead, and may be
@@ -359,12 +360,13 @@ impl Matcher<'_> {
     /// Completes the edge of a client span and its server span.
     fn complete_pair(
         &mut self,
+        connection: Connection,
         (client, client_labels): (&HalfEdge, SharedLabels),
         (server, server_labels): (&HalfEdge, SharedLabels),
         last: &HalfEdge,
     ) {
         let edge = Edge {
-            connection: connection(client, server),
+            connection,
             client: Some(client),
             server: Some(server),
             last,
@@ -490,6 +492,8 @@ impl Matcher<'_> {
         };
         if let Some(service) = client.labels.kept {
             client.called.first = service;
+            // A kept span is a producer, and so has the same connection with each consumer.
+            client.called.connection = connection(&half, &half);
             client.settle();
         } else if client.half.has_queue {
             self.complete_single(Connection::ToQueue, &client.half, &client.labels);
@@ -541,11 +545,13 @@ impl Matcher<'_> {
         let is_first = is_first_callee(client.called.first, &labels);
         let sides = [(&client.half, &client.labels), (&callee, &labels)];
         let connection = connection(&client.half, &callee);
-        if self.is_query(client.half.is_database)
-            || !self.note_call(&mut client.called, trace, connection, sides)
-        {
+        let call = match self.is_query(client.half.is_database) {
+            true => None,
+            false => self.note_call(&mut client.called, trace, connection, sides),
+        };
+        let Some(connection) = call else {
             return self.edges.discard(&callee, DiscardReason::SameCall);
-        }
+        };
         if self.rules.count_unpaired {
             self.edges
                 .learn_pair((&client.half, &client.labels), (&callee, &labels), is_first);
@@ -561,7 +567,7 @@ impl Matcher<'_> {
             &client.half
         };
         let caller = (&client.half, SharedLabels::clone(&client.labels));
-        self.complete_pair(caller, (&callee, labels), last);
+        self.complete_pair(connection, caller, (&callee, labels), last);
         client.settle();
     }
 
@@ -695,19 +701,19 @@ impl Matcher<'_> {
         trace: Trace,
         connection: Connection,
         sides: [Side<'_>; 2],
-    ) -> bool {
-        let Some(mut called) = self.shard.get(position).map(CalledServices::of) else {
-            return false;
-        };
-        let is_new = self.note_call(&mut called, trace, connection, sides);
+    ) -> Option<Connection> {
+        let mut called = self.shard.get(position).map(CalledServices::of)?;
+        let call = self.note_call(&mut called, trace, connection, sides);
         if let Some(caller) = self.shard.get_mut(position) {
             called.store_in(caller);
         }
-        is_new
+        call
     }
 
-    /// Records that a span calls a service, and returns whether that is new. If not, the callee's span is another
-    /// attempt of the same call, and adds only its failure.
+    /// Records that a span calls a service, and returns the connection of the edge to complete. With `None`, the callee's
+    /// span is another attempt of a call that has counted, and adds only its failure.
+    ///
+    /// The first span of a call gives the connection even if it is filtered, so that a filter moves no call to another edge.
     #[inline]
     fn note_call(
         &mut self,
@@ -715,14 +721,7 @@ impl Matcher<'_> {
         trace: Trace,
         connection: Connection,
         [(caller, caller_labels), (callee, labels)]: [Side<'_>; 2],
-    ) -> bool {
-        if caller.is_filtered || callee.is_filtered {
-            // This edge is dropped. The caller is paired, but another span of the service can still count.
-            if called.first == 0 {
-                called.first = filtered_callee(labels);
-            }
-            return true;
-        }
+    ) -> Option<Connection> {
         let observed = self.rules.observed;
         let edge = |connection| Edge {
             connection,
@@ -730,11 +729,19 @@ impl Matcher<'_> {
             server: Some(callee),
             last: callee,
         };
-        let is_failed = |connection| edge(connection).is_failed(observed);
+        let is_failed = |connection| !callee.is_filtered && edge(connection).is_failed(observed);
         if called.first == 0 && caller.role != Role::Server {
-            (called.first, called.connection) = (labels.service, connection);
-            called.has_succeeded = !is_failed(connection);
-            return true;
+            (called.first, called.connection) = (uncounted(labels), connection);
+        }
+        if caller.is_filtered {
+            return Some(connection);
+        }
+        if called.first == uncounted(labels) {
+            if !callee.is_filtered {
+                (called.first, called.has_succeeded) =
+                    (labels.service, !is_failed(called.connection));
+            }
+            return Some(called.connection);
         }
         let is_record = |span: &PendingSpan| {
             span.phase() == Phase::CallRecord && span.service() == labels.service
@@ -746,12 +753,24 @@ impl Matcher<'_> {
         } else if called.has_others
             && let Some(position) = self.shard.find_callee(trace, caller.span_id, is_record)
         {
-            let counted = self.shard.get(position).map(PendingSpan::connection);
-            counted.filter(|counted| is_failed(*counted) && self.take_success(position))
+            let record = self.shard.get_mut(position)?;
+            let connection = record.connection();
+            if record.has(Mark::UNCOUNTED) {
+                record.set(Mark::UNCOUNTED, callee.is_filtered);
+                record.set(Mark::Succeeded, !is_failed(connection));
+                return Some(connection);
+            }
+            (is_failed(connection) && self.take_success(position)).then_some(connection)
         } else {
             called.has_others = true;
-            self.add_call_record(caller, trace, labels, connection, !is_failed(connection));
-            return true;
+            self.add_call_record(
+                caller,
+                trace,
+                (callee, labels),
+                connection,
+                !is_failed(connection),
+            );
+            return Some(connection);
         };
         if let Some(connection) = failed {
             let labels = EdgeLabels::new(
@@ -761,7 +780,8 @@ impl Matcher<'_> {
             );
             self.edges.add_failure(edge(connection), labels, self.rules);
         }
-        false
+        // A filtered span need not wait for a repetition of its call. Its edge is dropped.
+        callee.is_filtered.then_some(connection)
     }
 
     /// Returns whether the call of the span at a position has no failure yet, and notes that it now gets one.
@@ -791,7 +811,7 @@ impl Matcher<'_> {
         &mut self,
         caller: &HalfEdge,
         trace: Trace,
-        labels: &SharedLabels,
+        (callee, labels): Side<'_>,
         connection: Connection,
         has_succeeded: bool,
     ) {
@@ -805,6 +825,7 @@ impl Matcher<'_> {
         let mut record = PendingSpan::new(&record, Some(SharedLabels::clone(labels)), self.now_ms);
         record.advance(Transition::RecordCall);
         record.set(Mark::Succeeded, has_succeeded);
+        record.set(Mark::UNCOUNTED, callee.is_filtered);
         record.set_connection(connection);
         self.keep(record, trace, Indexes::CALLEES);
     }
@@ -842,6 +863,7 @@ impl Matcher<'_> {
         self.edges.confirm_id_sharing(labels);
         self.edges.confirm_id_sharing(&server_labels);
         self.complete_pair(
+            connection(client, &half),
             (client, SharedLabels::clone(labels)),
             (&half, server_labels),
             client,
@@ -1426,9 +1448,12 @@ impl Matcher<'_> {
             false => Connection::Direct,
         };
         let sides = [(&caller, &client_labels), (&callee, &labels)];
-        if is_decided || is_once && !self.record_call(client, trace, connection, sides) {
-            self.edges.discard(&callee, DiscardReason::SameCall);
-        } else {
+        let call = match (is_decided, is_once) {
+            (true, _) => None,
+            (false, true) => self.record_call(client, trace, connection, sides),
+            (false, false) => Some(connection),
+        };
+        if let Some(connection) = call {
             if self.rules.count_unpaired {
                 self.edges
                     .learn_pair((&caller, &client_labels), (&callee, &labels), is_first);
@@ -1447,6 +1472,8 @@ impl Matcher<'_> {
             if caller.is_nested {
                 self.merge_nested_clients(client, trace);
             }
+        } else {
+            self.edges.discard(&callee, DiscardReason::SameCall);
         }
         if settles_callee {
             self.shard.advance(server, Transition::Settle);
@@ -1719,15 +1746,15 @@ fn share_ids(client: Option<&SharedLabels>, server: Option<&SharedLabels>) -> bo
     shares_ids(server) && shares_ids(client)
 }
 
-/// Returns the number that stands for a called service if the call was filtered. Like a service's hash, it is never 0.
-fn filtered_callee(labels: &SharedLabels) -> u32 {
+/// Returns the number that stands for a called service while filters keep the call from counting. Like a service's hash, it is never 0.
+fn uncounted(labels: &SharedLabels) -> u32 {
     labels.service ^ 2
 }
 
 /// Returns whether a span has called no other service before the one with these labels.
 #[inline]
 fn is_first_callee(called: u32, labels: &SharedLabels) -> bool {
-    called == 0 || called == labels.service || called == filtered_callee(labels)
+    called == 0 || called == labels.service || called == uncounted(labels)
 }
 
 fn is_client(known: &PendingSpan) -> bool {

@@ -191,6 +191,12 @@ pub(crate) struct PendingSpan {
 
 const _: () = assert!(size_of::<PendingSpan>() <= 88);
 
+impl Mark {
+    /// The call of a [`Phase::CallRecord`] has not counted, because its called spans so far are filtered. All bits are
+    /// taken, and a record has no id to share.
+    pub(crate) const UNCOUNTED: Self = Self::SharesId;
+}
+
 impl Phase {
     /// Returns the next phase; `None` if the transition cannot happen in this one.
     #[inline]
