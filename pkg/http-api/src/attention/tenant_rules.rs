@@ -106,7 +106,8 @@ impl Rules<'_> {
     fn query_metrics(&mut self) {
         for (metric, cause, age) in &self.recent.failed_queries {
             if *age < DISCARD_PERIOD {
-                let text = format!("The query metric {metric} lacks spans of the last minutes. {cause}");
+                let text =
+                    format!("The query metric {metric} lacks spans of the last minutes. {cause}");
                 self.add(AttentionKind::QueryMetric, metric, 0.0, text);
             }
         }

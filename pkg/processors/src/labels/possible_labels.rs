@@ -100,6 +100,7 @@ mod tests {
             required: names(&["a"]),
             excluded: names(&["gone"]),
             fixed_values: Some(("b", names(&["x", "y"]))),
+            ..PossibleLabels::default()
         };
         assert!(allows(&possible_labels, &["a"]) && allows(&possible_labels, &["a", "b"]));
         assert!(!allows(&possible_labels, &["b"]) && !allows(&possible_labels, &["a", "c"]));

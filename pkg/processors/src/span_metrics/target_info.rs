@@ -85,7 +85,7 @@ impl TargetInfo {
             kind: MetricKind::Gauge,
             sparse: false,
         }])
-        .describing_processes(&["instance", "job", "environment"])
+        .describing_processes(&["instance", "job", api::environments::LABEL])
         .shared_by_service("job")
     }
 
