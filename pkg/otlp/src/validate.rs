@@ -97,15 +97,22 @@ pub fn check(request: &[u8]) -> Result<Checked, WireError> {
 fn check_without_spans(request: &[u8]) -> Result<(), WireError> {
     for message in Request::new(request).resource_spans() {
         let mut fields = Fields::new(message?.as_bytes());
+        let (mut has_span_id, mut has_unknown) = (false, false);
         while let Some((number, value)) = fields.read()? {
             match number {
                 resource_spans::RESOURCE => {
                     let mut resource = Fields::new(value.bytes(number)?);
                     while resource.read()?.is_some() {}
                 }
-                resource_spans::SCOPE_SPANS | resource_spans::SCHEMA_URL => {}
-                _ => return Err(WireError::OtherFormat),
+                resource_spans::SCOPE_SPANS => {}
+                // A span of Zipkin has its id here. No URL of a schema is that short.
+                resource_spans::SCHEMA_URL => has_span_id = value.bytes(number)?.len() == 8,
+                _ => has_unknown = true,
             }
+        }
+        // An unknown field alone can be one of a later OTLP.
+        if has_span_id && has_unknown {
+            return Err(WireError::OtherFormat);
         }
     }
     Ok(())
@@ -279,10 +286,9 @@ mod tests {
             check(&request(Vec::new()).encode_to_vec()).unwrap().spans,
             0
         );
-        // Beside spans, an unknown field can be one of a later OTLP.
-        let valid = request(vec![span("a", &[1; 16], &[1; 8])]).encode_to_vec();
-        let later = [valid, field(1, &field(5, b"new"))].concat();
-        assert_eq!(check(&later).unwrap().spans, 1);
+        // A later OTLP can have more fields.
+        let later = [field(3, b"https://example.com/1.0"), field(5, b"new")].concat();
+        assert_eq!(check(&field(1, &later)).unwrap().spans, 0);
     }
 
     #[test]
