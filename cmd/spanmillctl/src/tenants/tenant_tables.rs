@@ -37,7 +37,7 @@ pub(super) fn list(response: &TenantsResponse) -> String {
             let what = match item.kind {
                 AttentionKind::AtLimit => "is at a limit",
                 AttentionKind::ExpiredToken | AttentionKind::ExpiringToken => "needs a new token",
-                AttentionKind::HarmfulRule => "loses metrics",
+                AttentionKind::HarmfulRule | AttentionKind::QueryMetric => "loses metrics",
                 _ => continue,
             };
             let (tenant, item) = (printable(&tenant.tenant), printable(&item.text));
@@ -110,7 +110,7 @@ pub(super) fn one(tenant: &TenantResponse) -> String {
             AttentionKind::NearLimit => "near a limit",
             AttentionKind::ExpiredToken => "expired token",
             AttentionKind::ExpiringToken => "expiring token",
-            AttentionKind::HarmfulRule => "loses metrics",
+            AttentionKind::HarmfulRule | AttentionKind::QueryMetric => "loses metrics",
             _ => continue,
         };
         let _ = writeln!(text, "{what:<18}{}", printable(&item.text));

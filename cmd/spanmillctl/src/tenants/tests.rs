@@ -159,3 +159,19 @@ fn query_is_escaped_and_has_no_empty_values() {
     );
     assert_eq!(path.unwrap(), "/api/v1/tenants?sort=lag&after=a%3Ab+c%26d");
 }
+
+#[test]
+fn failed_query_metric_is_in_the_details_and_the_list() {
+    let mut tenant = acme();
+    tenant.attention.push(api::attention::AttentionItem {
+        kind: api::attention::AttentionKind::QueryMetric,
+        text: "Too slow.".to_owned(),
+        ..Default::default()
+    });
+    assert!(tenant_tables::one(&tenant).contains("loses metrics     Too slow."));
+    let response = TenantsResponse {
+        tenants: vec![tenant],
+        ..TenantsResponse::default()
+    };
+    assert!(tenant_tables::list(&response).contains("acme loses metrics: Too slow."));
+}
