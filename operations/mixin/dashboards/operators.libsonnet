@@ -168,7 +168,7 @@ function(config)
         g.graph('Counted spans', 'Spans per second that each processor has counted.', 'cps', [
           ['{{processor}}', q.rate('generator_spans_counted_total', 'processor')],
         ]),
-        g.graph('Discarded spans', 'Spans per second that a processor did not count; "all" means that they reached none. kind_not_applicable is normal: internal spans are no calls. With detailed_tenant_metrics: false, only reasons that indicate a fault are shown.', 'cps', [
+        g.graph('Discarded spans', 'Spans per second that a processor did not count; "all" means that they reached none. no_request and kind_not_applicable are normal: most spans are no requests, and internal spans are no calls. With detailed_tenant_metrics: false, only reasons that indicate a fault are shown.', 'cps', [
           ['{{processor}}: {{reason}}', q.rate('generator_spans_discarded_total', 'processor, reason') + ' > 0'],
         ]) + none,
       ]],

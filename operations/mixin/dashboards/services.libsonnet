@@ -129,22 +129,27 @@ function(config)
                      + [{ title: '95th percentile at the ' + side, unit: 's', expr: queries.p95(side) } for side in sides],
   };
 
+  // Adds a note to each panel of span metrics, because Grafana does not show the description of a dashboard.
+  local byStatus(panel) = panel {
+    description+: ' Counted by span kind and status, so nested spans, jobs, 404s and 5xx without a status can differ from the pages of spanmill. The dashboard Requests agrees with them.',
+  };
+
   local services =
     local named = renamed('service', '$service_label');
     local queries(window) = spans('$service_label!=""', ['$service_label'], window);
     local link(value) = toService(value, ['calls', 'span_kind']);
     dashboard('spanmill-services', 'Services', 'Requests, errors and durations of all services.', nameVariables + [kinds], [[
       null,
-      [panel + g.links(link('__field.labels.service')) for panel in topGraphs('services', '{{service}}', queries(interval), named)] + [
+      [byStatus(panel) + g.links(link('__field.labels.service')) for panel in topGraphs('services', '{{service}}', queries(interval), named)] + [
         g.graph('Problems', 'The services where problems start. Needs the processor `problems`.', 'none', [
           ['{{service}} {{kind}} {{environment}}', 'max by (environment, service, kind) (traces_problem{%s})' % tenant],
         ]) + g.whenEmpty('No problems, or the processor is off') + g.links(link('__field.labels.service')) + g.width(24) + g.height(5),
-        g.table(
+        byStatus(g.table(
           'Services',
           'Values over the whole time range. Select a service to see its endpoints.',
           [{ label: 'service', title: 'Service', links: link('__value.raw') }],
           columns(queries(range), named)
-        ) + g.height(16),
+        )) + g.height(16),
       ],
     ]]);
 
@@ -163,7 +168,7 @@ function(config)
       g.variable('service', 'Service', 'label_values({__name__="$calls", $service_label!="", %s}, $service_label)' % tenant),
       kinds,
     ], [
-      [null, [
+      [null, std.map(byStatus, [
         g.graph('Requests', 'Requests per second.', 'reqps', [['requests', whole.requests]]),
         g.graph('Errors', 'The share of requests whose span has the status error.', 'percentunit', [['failed', whole.errorShare]]),
         g.graph('Duration', 'Percentiles of durations. The dots are exemplars: point at one to open its trace.', 's', [
@@ -171,10 +176,10 @@ function(config)
           ['95th percentile', whole.duration('0.95')],
           ['median', whole.duration('0.5')],
         ]) + g.exemplars + g.durationUnit('$per_second'),
-      ]],
-      ['Endpoints', topGraphs('endpoints', '{{span_name}}', queries(['$name_label'], interval), named) + [
+      ])],
+      ['Endpoints', std.map(byStatus, topGraphs('endpoints', '{{span_name}}', queries(['$name_label'], interval), named) + [
         g.table('Endpoints', 'Values over the whole time range, by span name.', [{ label: 'span_name', title: 'Endpoint' }], columns(queries(['$name_label'], range), named)),
-      ]],
+      ])],
       ['Neighbors', [
         neighbors('Callers', 'Clients that call this service.', 'server', 'client'),
         neighbors('Dependencies', 'Services and databases that this service calls.', 'client', 'server'),

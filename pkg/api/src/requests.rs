@@ -10,6 +10,8 @@ pub const HTTP_CODE_KEYS: [&str; 2] = ["http.response.status_code", "http.status
 pub const GRPC_CODE_KEYS: [&str; 2] = ["rpc.grpc.status_code", "rpc.response.status_code"];
 /// OpenTracing's tag for a failure, which proxies set instead of a status.
 pub const ERROR_KEY: &str = "error";
+/// The label with the kind of the spans that are tallied only because they can fail an edge. No series has it.
+pub const ERROR_SIDE_LABEL: &str = "__error_side";
 
 /// The TraceQL condition for spans by which work can enter a service.
 pub const REQUESTS: &str = "(kind = server || kind = consumer || (kind != client && kind != producer && nestedSetParent < 0))";

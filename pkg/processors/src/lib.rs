@@ -109,6 +109,13 @@ pub struct LabelledTables<'t> {
     pub labels: Option<PossibleLabels>,
 }
 
+impl Tables {
+    /// Takes over what the tables of another registry know about requests whose outer spans are still to come.
+    pub fn continue_requests(&mut self, before: &Self) {
+        self.nesting.clone_from(&before.nesting);
+    }
+}
+
 impl Processors {
     /// Compiles the processors that the settings switch on.
     pub fn new(config: &TenantConfig) -> Self {

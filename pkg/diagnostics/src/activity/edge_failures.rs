@@ -4,8 +4,14 @@
 use std::collections::HashMap;
 
 use api::problems::{Problem, ProblemKind};
+use model::LabelSet;
+use registry::Baseline;
 
+use super::queues::MESSAGE;
+use super::registry_reader::{EdgeColumns, name_in};
 use super::report::Requests;
+use super::request_shares::Operations;
+use crate::TenantSeries;
 
 /// The client spans and the requests of a service.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,6 +35,39 @@ pub(super) struct Calls {
 
 /// The calls of each edge, by client and server, then by connection type.
 pub(super) type Edges = HashMap<(String, String), HashMap<String, Calls>>;
+
+/// Returns the sides of a tenant that has the processor `requests` but no span metrics. No series counts its client
+/// spans, so the failures of the edges are divided as the tallied errors of each side are. The counts that
+/// the series of requests have are left at 0.
+pub(super) fn sides_from_edges(
+    source: TenantSeries<'_>,
+    operations: &Operations,
+    is_own: impl Fn(LabelSet<'_>) -> bool,
+    since: &Baseline,
+    now_ms: i64,
+) -> HashMap<String, Sides> {
+    let mut all = HashMap::<String, Sides>::new();
+    let (None, Some(_), Some(table)) = (source.spans, source.requests, source.edges) else {
+        return all;
+    };
+    let columns = EdgeColumns::of(table.schema());
+    source.registry.increases(table, since, now_ms, |row| {
+        if !is_own(row.labels) || row.labels.get("connection_type") == Some(MESSAGE) {
+            return;
+        }
+        let errors = columns.failed.map_or(0.0, |place| row.count(place));
+        if let Some(refused) = operations.refused_share(row.labels, "client", "SPAN_KIND_CLIENT") {
+            let sides = all.entry(name_in(&row, "client").to_owned()).or_default();
+            sides.failed_calls += errors * (1.0 - refused);
+            sides.refused_calls += errors * refused;
+        }
+        if let Some(refused) = operations.refused_share(row.labels, "server", "SPAN_KIND_SERVER") {
+            let sides = all.entry(name_in(&row, "server").to_owned()).or_default();
+            sides.refused_requests += errors * refused;
+        }
+    });
+    all
+}
 
 /// Removes refusals from the failures, except where the verdict has found that requests of callers fail by them.
 pub(super) fn remove_refusals(

@@ -4,11 +4,13 @@
 //! So the home also tallies the [`SpanClass`] of each span by its lane key. That gives shares for each operation, by
 //! which the counts of the series are multiplied. Shares, unlike counts, also hold for the spans of helpers.
 
+mod error_sides;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-use api::requests::{Place, Response, SpanClass};
+use api::requests::{ERROR_SIDE_LABEL, Place, Response, SpanClass};
 use encoding::{FieldError, Fields, put_signed, put_varint};
 use hashbrown::HashTable;
 use model::{LabelSet, LabelSetBuf};
@@ -125,6 +127,8 @@ struct Keys {
     is_served: bool,
     is_consumer: bool,
     is_error: bool,
+    /// Whether its spans have [`ERROR_SIDE_LABEL`].
+    is_side: bool,
     /// The series do not count spans with invalid labels.
     is_valid: bool,
 }
@@ -220,7 +224,8 @@ impl Row {
     fn count(&mut self, weight: f32, class: SpanClass) {
         let Self { keys, tally, .. } = self;
         tally.spans += weight;
-        if (class.place == Place::Request) != keys.is_served {
+        // No series describes a side, so its operation must be kept even if all its errors are failures.
+        if keys.is_side || (class.place == Place::Request) != keys.is_served {
             tally.misplaced += weight;
             tally.inner += weight * f32::from(class.place == Place::Inner);
         }
@@ -251,6 +256,9 @@ impl Shares {
 impl Keys {
     /// The hashes are saved, so they must not change.
     fn of(labels: LabelSet<'_>, settings: &SpanMetricsConfig) -> Self {
+        if let Some(kind) = labels.get(ERROR_SIDE_LABEL) {
+            return Self::of_side(labels, &settings.service_label, kind);
+        }
         let hash = |seed, label: &str| {
             xxh3_64_with_seed(labels.get(label).unwrap_or_default().as_bytes(), seed)
         };
@@ -269,6 +277,7 @@ impl Keys {
             is_served: matches!(kind, None | Some("SPAN_KIND_SERVER" | "SPAN_KIND_CONSUMER")),
             is_consumer: kind == Some("SPAN_KIND_CONSUMER"),
             is_error,
+            is_side: false,
             is_valid: true,
         }
     }
@@ -311,7 +320,8 @@ impl Operations {
         if self.counted > 0.0 {
             self.is_partial = self.tallied < COMPLETE_SHARE * self.counted;
         }
-        self.tallied = rows.iter().map(|row| row.tally.spans).sum();
+        let in_series = rows.iter().filter(|row| !row.keys.is_side);
+        self.tallied = in_series.map(|row| row.tally.spans).sum();
         (self.learned_ms, self.counted) = (now_ms, 0.0);
         let mut new = HashSet::new();
         for row in rows.iter().filter(|row| row.tally.differs()) {

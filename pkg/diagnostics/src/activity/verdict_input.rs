@@ -6,6 +6,7 @@ use model::LabelSet;
 use registry::{Baseline, Increase, LABEL_OVERFLOW};
 use verdict::{Connection, Counts, Detector, Period, Source, Timing};
 
+use super::edge_failures::sides_from_edges;
 use super::registry_reader::{EdgeColumns, SpanColumns};
 use super::report::SpanMetricNames;
 use super::request_shares::{Operations, Shares};
@@ -67,6 +68,11 @@ pub(super) fn read(
             }
         };
         source.registry.increases(table, since, now_ms, add);
+    }
+    for (service, sides) in sides_from_edges(source, operations, &is_own, since, now_ms) {
+        let outcomes = reader.outcomes.entry(service.into()).or_default();
+        outcomes.failed_calls = sides.failed_calls as f32;
+        outcomes.refused_calls = sides.refused_calls as f32;
     }
     if let Some(table) = source.edges {
         let columns = EdgeColumns::of(table.schema());

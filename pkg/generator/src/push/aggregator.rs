@@ -73,7 +73,7 @@ impl Aggregator {
                 && before != labels
             {
                 for table in now.tables {
-                    let can_occur = |set: LabelSet<'_>| labels.allows(set);
+                    let can_occur = |set: LabelSet<'_>| labels.allows_after(&before, set);
                     let (registry, added) = (&self.registry, labels.added_since(&before));
                     registry.end_obsolete_label_sets(table, added, now_ms, can_occur);
                 }
@@ -110,10 +110,12 @@ impl Aggregator {
     /// Returns the successor with another registry.
     pub(crate) fn with_registry(&self, registry: Registry, now_ms: i64) -> Self {
         let (identity, config) = (self.identity.clone(), Arc::clone(&self.config));
+        let mut next = Self::new(identity, config, registry, now_ms);
+        next.tables.continue_requests(&self.tables);
         Self {
             edges: Arc::clone(&self.edges),
             version: self.version + 1,
-            ..Self::new(identity, config, registry, now_ms)
+            ..next
         }
     }
 

@@ -40,7 +40,8 @@ struct Known {
 struct RecentIds {
     newer: HashSet<u64>,
     older: HashSet<u64>,
-    started_ms: i64,
+    /// The time of the first push of the newer generation.
+    started_ms: Option<i64>,
 }
 
 impl Nesting {
@@ -181,13 +182,31 @@ impl RecentIds {
             // A busy tenant fills the table again, so it keeps the memory.
             std::mem::swap(&mut self.newer, &mut self.older);
             self.newer.clear();
+            self.started_ms = None;
         }
         self.newer.insert(id);
     }
 
     fn expire(&mut self, now_ms: i64) {
-        if now_ms.abs_diff(self.started_ms) >= GENERATION_MS {
-            (self.older, self.started_ms) = (std::mem::take(&mut self.newer), now_ms);
+        if now_ms.abs_diff(*self.started_ms.get_or_insert(now_ms)) >= GENERATION_MS {
+            (self.older, self.started_ms) = (std::mem::take(&mut self.newer), Some(now_ms));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generation_that_has_just_filled_does_not_expire() {
+        let mut ids = RecentIds::default();
+        ids.expire(0);
+        ids.expire(59_999);
+        (0..=MAX_IDS as u64).for_each(|id| ids.insert(id));
+        ids.expire(60_000);
+        assert!(ids.contains(0));
+        ids.expire(120_000);
+        assert!(!ids.contains(0));
     }
 }

@@ -4,12 +4,13 @@ use api::processors::ProcessorKind;
 use api::requests::{Place, SpanClass};
 use model::LabelSetBuf;
 use otlp::Span;
-use registry::{InvalidLabels, LaneKey, Registry, Update};
+use registry::{InvalidLabels, KeyHasher, LaneKey, Registry, Update};
 
 use super::span_classes::{ClassifiedSpan, Role};
 use super::{CurrentResource, ProcessedPush, ResourceRange};
 use crate::Tables;
 use crate::attributes::Values;
+use crate::span_fields::kind;
 use crate::span_ledger::DiscardReason;
 use crate::span_metrics::requests::Requests;
 use crate::span_status::SpanStatus;
@@ -24,6 +25,17 @@ pub(super) struct RequestUpdates<'a> {
     updates: Vec<Update>,
     /// The encoded span and the resource for each of `spans`.
     sources: Vec<(&'a [u8], ResourceRange)>,
+    errors: Vec<CallError<'a>>,
+}
+
+/// A client or server span that can fail an edge. Without span metrics, only these spans show which failures of
+/// edges are answers such as 404. They are tallied by service and kind, and make no series.
+#[derive(Debug)]
+struct CallError<'a> {
+    key: LaneKey,
+    class: SpanClass,
+    kind: &'static str,
+    source: (&'a [u8], ResourceRange),
 }
 
 impl RequestUpdates<'_> {
@@ -34,6 +46,7 @@ impl RequestUpdates<'_> {
             services: Vec::with_capacity(spans),
             updates: Vec::with_capacity(spans),
             sources: Vec::with_capacity(spans),
+            errors: Vec::new(),
         }
     }
 }
@@ -53,6 +66,26 @@ impl<'a> ProcessedPush<'a, '_> {
             span: &self.span_values,
         };
         let mut classified = requests.metrics.classifier.classify(span, values, status);
+        if (status.is_error() || classified.class.is_failed)
+            && matches!(span.kind, kind::CLIENT | kind::SERVER)
+            && self.processors.span_metrics.is_none()
+            && self.processors.service_graphs.is_some()
+        {
+            let kind = match span.kind {
+                kind::CLIENT => "SPAN_KIND_CLIENT",
+                _ => "SPAN_KIND_SERVER",
+            };
+            self.scratch.clear();
+            self.scratch.extend_from_slice(kind.as_bytes());
+            self.scratch
+                .extend_from_slice(&current.requests_key.to_bytes());
+            self.requests.errors.push(CallError {
+                key: KeyHasher::new().key(&self.scratch),
+                class: classified.class,
+                kind,
+                source: (span.message, current.range),
+            });
+        }
         if classified.role == Role::Caller {
             return;
         }
@@ -107,15 +140,17 @@ impl<'a> ProcessedPush<'a, '_> {
     }
 
     /// Returns the lane key, the weight and the class of each counted request. Jobs have [`Place::Other`], because
-    /// their labels do not tell them from requests that have a caller.
+    /// their labels do not tell them from requests that have a caller. The spans that can fail an edge follow.
     pub fn classified_requests(&self) -> impl Iterator<Item = (LaneKey, f64, SpanClass)> {
-        self.requests.updates.iter().filter_map(|update| {
+        let requests = self.requests.updates.iter().filter_map(|update| {
             let mut span = *self.requests.spans.get(update.order as usize)?;
             if span.role == Role::Internal {
                 span.class.place = Place::Other;
             }
             Some((update.key, update.weight, span.class))
-        })
+        });
+        let errors = self.requests.errors.iter();
+        requests.chain(errors.map(|it| (it.key, 1.0, it.class)))
     }
 
     /// Writes the labels of one of the [`classified_requests`](Self::classified_requests).
@@ -133,12 +168,19 @@ impl<'a> ProcessedPush<'a, '_> {
             .updates
             .get(index)
             .and_then(|it| own.sources.get(it.order as usize));
-        self.reparse_for_labels(source, |span, values| {
+        let error = index
+            .checked_sub(own.updates.len())
+            .and_then(|it| own.errors.get(it));
+        self.reparse_for_labels(source.or(error.map(|it| &it.source)), |span, values| {
             requests
                 .ok_or(InvalidLabels)?
                 .metrics
                 .write_labels(span, values, labels)
-        })
+        })?;
+        if let Some(error) = error {
+            labels.push(api::requests::ERROR_SIDE_LABEL, error.kind);
+        }
+        Ok(())
     }
 
     /// Finds the requests of this push for an explanation, which then pushes its spans one by one.

@@ -89,8 +89,8 @@ pub(super) fn explain_to_customer(reason: &str) -> Option<Reason> {
             "Remove a label with many values, or ask for a higher limit.",
         ),
         "processor_off" => ("These metrics are off", ASK_OPERATOR),
-        // The finding has a more exact text if all spans of the service are internal.
-        "kind_not_applicable" => return None,
+        // The finding has a more exact text if all spans of the service have this reason.
+        "kind_not_applicable" | "no_request" => return None,
         other => return discards::explain_to_customer(other),
     };
     Some(Reason {

@@ -10,6 +10,7 @@ use super::{
     SpanMetricNames, is_in, name_in,
 };
 use crate::TenantSeries;
+use crate::activity::edge_failures::sides_from_edges;
 
 impl SpanColumns {
     /// Returns the shares of a label set of requests. Its tallies only add what its series do not say.
@@ -44,6 +45,14 @@ impl Reader<'_> {
         }
         let mut endpoints: HashMap<String, Requests> = HashMap::new();
         let (registry, since, now_ms) = (self.registry, self.since, self.now_ms);
+        let sides = sides_from_edges(
+            source,
+            self.operations,
+            |labels| is_in(self.environment, labels),
+            since,
+            now_ms,
+        );
+        self.sides.extend(sides);
         registry.increases(table, since, now_ms, |row| {
             if !is_in(self.environment, row.labels) {
                 return;
@@ -64,6 +73,13 @@ impl Reader<'_> {
                 } else if source.spans.is_none() {
                     detail.left_out += 1;
                 }
+            }
+            if let Some(sides) = self.sides.get_mut(name)
+                && source.spans.is_none()
+                && shares.is_served
+            {
+                sides.requests += requests.per_second;
+                sides.failed_requests += requests.errors_per_second;
             }
             if let Some(service) = self.service(name) {
                 service.has_calls |= source.spans.is_none() && shares.is_served;

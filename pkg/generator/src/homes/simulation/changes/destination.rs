@@ -24,6 +24,9 @@ pub(super) enum Quantity {
     /// The requests and the failed requests of the service graph.
     Requests,
     Failures,
+    /// The same of the processor `requests`.
+    Served,
+    ServedFailures,
 }
 
 type Labels = BTreeMap<String, String>;
@@ -70,13 +73,15 @@ pub(super) struct Sink<'a> {
 }
 
 impl Quantity {
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::Calls,
         Self::Errors,
         Self::Classic,
         Self::Native,
         Self::Requests,
         Self::Failures,
+        Self::Served,
+        Self::ServedFailures,
     ];
 
     fn selects(self, labels: &Labels, name: &str, samples: &Samples) -> bool {
@@ -92,6 +97,8 @@ impl Quantity {
             Self::Native => is_of_spans && samples.is_native,
             Self::Requests => name == "traces_service_graph_request_total",
             Self::Failures => name == "traces_service_graph_request_failed_total",
+            Self::Served => name == "traces_requests_total",
+            Self::ServedFailures => name == "traces_requests_failed_total",
         }
     }
 }

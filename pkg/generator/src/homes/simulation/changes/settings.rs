@@ -133,6 +133,29 @@ const VARIED: &[(&str, &str)] = &[
     ),
     ("graphs.span_multiplier_key", r#"["ratio"]"#),
     ("graphs.span_name_labels", r#"[["server"]]"#),
+    ("processor.requests.dimensions", r#"[["cluster"]]"#),
+    (
+        "processor.requests.dimension_defaults",
+        r#"[{"cluster": "prod"}]"#,
+    ),
+    (
+        "processor.requests.dimension_mappings",
+        r#"[[{"name": "site", "source_labels": ["cluster"]}]]"#,
+    ),
+    (
+        "processor.requests.enable_tracestate_span_multiplier",
+        "[true]",
+    ),
+    (
+        "processor.requests.filter_policies",
+        r#"[[{"exclude": {"match_type": "strict", "attributes": [{"key": "status", "value": "STATUS_CODE_ERROR"}]}}]]"#,
+    ),
+    ("processor.requests.histogram_buckets", "[[0.004, 0.128]]"),
+    (
+        "processor.requests.relabel_configs",
+        r#"[[{"action": "labeldrop", "regex": "endpoint"}]]"#,
+    ),
+    ("processor.requests.span_multiplier_key", r#"["ratio"]"#),
 ];
 
 /// Settings that have no effect on how a series begins, ends or is named. A block stands for all its settings.
@@ -144,6 +167,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     // They concern exemplars, recent spans and requests.
     "trace_id_label_name",
     "spans.max_exemplars_per_series",
+    "processor.requests.max_exemplars_per_series",
     "processor.local_blocks",
     "remote_write_headers",
     // `collection_interval` replaces it.
@@ -171,13 +195,8 @@ const WITHOUT_EFFECT: &[&str] = &[
     "graphs.workers",
 ];
 
-/// Settings of series that come from recent spans, which the model lacks, and of `requests`, which applies them with
-/// the code of span metrics.
-const NOT_MODELLED: &[&str] = &[
-    "processor.queries",
-    "processor.query_metrics_delay",
-    "processor.requests",
-];
+/// Settings of series that come from recent spans, which the model lacks.
+const NOT_MODELLED: &[&str] = &["processor.queries", "processor.query_metrics_delay"];
 
 /// A new value for a setting of [`VARIED`].
 #[derive(Clone, Copy)]

@@ -165,7 +165,17 @@ impl Truth {
         let counts = has(Processor::SpanMetrics) || has(Processor::SpanMetricsCount);
         let observes = has(Processor::SpanMetrics) || has(Processor::SpanMetricsLatency);
         let histograms = config.registry.generate_native_histograms;
+        let of_requests = &config.requests;
+        let requests = weight(
+            &of_requests.span_multiplier_key,
+            of_requests.enable_tracestate_span_multiplier,
+        );
+        // The only filter of requests excludes errors.
+        let serves =
+            has(Processor::Requests) && (!burst.fails || of_requests.filter_policies.is_empty());
         for (quantity, applies, each) in [
+            (Quantity::Served, serves, requests),
+            (Quantity::ServedFailures, serves && burst.fails, requests),
             (Quantity::Calls, counts, spans),
             (
                 Quantity::Errors,

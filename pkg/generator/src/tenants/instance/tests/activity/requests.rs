@@ -87,6 +87,17 @@ fn tenant() -> Tenant {
     Tenant::new(ActivityMemory::new(1 << 20))
 }
 
+/// Pairs each case with a tenant that has span metrics, and with one that has `requests` instead.
+fn for_both<T: Copy>(cases: &[T]) -> impl Iterator<Item = (T, Tenant)> {
+    cases.iter().flat_map(|case| {
+        [
+            tenant(),
+            processor::tenant_with(&[Processor::ServiceGraphs]),
+        ]
+        .map(|it| (*case, it))
+    })
+}
+
 fn problems(report: &ActivityReport) -> Vec<(&str, ProblemKind)> {
     let problems = report.verdict.problems.iter();
     problems.map(|it| (&*it.service, it.kind)).collect()
@@ -256,12 +267,12 @@ fn failures_of_a_rare_operation_are_found_in_a_busy_tenant() {
 #[test]
 fn edges_count_answers_such_as_404_only_if_requests_fail_by_them() {
     // The answer of `coupons`, that of `web` to its own caller, and the failed share of the edge.
-    for (name, answer, own, want) in [
+    for ((name, answer, own, want), mut tenant) in for_both(&[
         ("404", "404", ("200", 0), 0.0),
         ("500", "500", ("200", 0), 1.0),
         ("429 that fails the caller", "429", ("500", 2), 1.0),
-    ] {
-        let report = tenant().play(90, |tenant| {
+    ]) {
+        let report = tenant.play(90, |tenant| {
             let call = |id, attributes: &[(&str, &str)]| Span {
                 attributes: key_values(attributes),
                 status: tenant.served("", 2).status,
@@ -392,8 +403,8 @@ fn refusals_and_messages_do_not_hide_failures_that_an_edge_misses() {
 #[test]
 fn database_that_answers_with_404_is_not_down() {
     let down = [("elasticsearch", ProblemKind::Down)];
-    for (http, want) in [("404", &[][..]), ("503", &down)] {
-        let report = tenant().play(180, |tenant| {
+    for ((http, want), mut tenant) in for_both(&[("404", &[][..]), ("503", &down)]) {
+        let report = tenant.play(180, |tenant| {
             let lookup = Span {
                 attributes: key_values(&[
                     ("db.system", "elasticsearch"),

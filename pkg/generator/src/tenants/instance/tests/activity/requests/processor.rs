@@ -43,6 +43,32 @@ fn pages_and_problems_are_exact_for_spans_of_helpers() {
 }
 
 #[test]
+fn refusals_of_a_server_do_not_fail_its_edge() {
+    for ((http, want), mut tenant) in for_both(&[("404", 0.0), ("500", 1.0)]) {
+        let report = tenant.play(90, |it| vec![it.answers(&[(http, 2, 1)])]);
+        let calls = &report.edges[0].requests;
+        let got = calls.errors_per_second / calls.per_second;
+        assert!((got - want).abs() < 0.01, "{http}: {got}");
+    }
+}
+
+#[test]
+fn request_counts_once_if_the_registry_is_replaced_between_its_spans() {
+    let tenant = tenant_with(&[]);
+    let [inner, outer] = [([2, 1], "page", SERVER, 0), ([1, 0], "GET", SERVER, 0)]
+        .map(|it| push_of([("web", vec![tenant.span(it)])]));
+    tenant.count_only(&inner);
+    let now_ms = tenant.clock.unix_millis();
+    let registry = registry::Registry::new(registry::Limits::default(), 1);
+    let next = tenant.instance.aggregator().with_registry(registry, now_ms);
+    let slack = next.time_slack(tenant.clock.unix_nanos());
+    let mut read = ProcessedPush::read(&outer.request, &next.processors, slack, None).unwrap();
+    next.apply(&mut read, now_ms);
+    let reason = api::processors::DiscardReason::NoRequest;
+    assert_eq!(read.ledger.discarded_for(reason), 1);
+}
+
+#[test]
 fn inner_span_after_its_outer_one_is_no_further_request() {
     let report = tenant_with(&[]).play(60, |tenant| {
         let shapes = [([1, 0], "GET", SERVER, 0), ([2, 1], "page", SERVER, 0)];
