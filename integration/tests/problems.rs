@@ -160,6 +160,43 @@ async fn failure_in_staging_names_it_everywhere_and_after_a_restart() -> anyhow:
     spanmill.stop().await.map(drop)
 }
 
+#[tokio::test]
+async fn red_selects_an_environment_and_unknown_ones_are_errors() -> anyhow::Result<()> {
+    let spanmill = Spanmill::builder().config(SEPARATE).start().await?;
+    let url = spanmill.api("");
+    fail_in_staging(&spanmill.otlp_http(), &url).await?;
+    for (name, want) in [
+        ("staging", Some(true)),
+        ("production", Some(false)),
+        ("misspelled", None),
+    ] {
+        for (service, pointer) in [(None, "/services/0"), (Some("payments"), "/service")] {
+            let mut red = Command::new(binary("spanmillctl")?);
+            red.args([
+                "red",
+                "--json",
+                "--wait",
+                "0s",
+                "--url",
+                &url,
+                "--environment",
+                name,
+            ]);
+            let output = red.args(service).output().await?;
+            let body: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+            let errors = body.pointer(&format!("{pointer}/requests/errors_per_second"));
+            let fails = errors.and_then(Value::as_f64).map(|rate| rate > 0.0);
+            ensure!(
+                fails == want && output.status.success() == want.is_some(),
+                "{name}: {output:?}"
+            );
+        }
+    }
+    let unknown = spanmill.api(&format!("{PROBLEMS}?environment=misspelled"));
+    ensure!(client().get(unknown).send().await?.status() == 404);
+    spanmill.stop().await.map(drop)
+}
+
 /// Takes six minutes, because usual values are learned in real time.
 #[tokio::test]
 async fn silent_production_is_a_problem_while_staging_continues() -> anyhow::Result<()> {

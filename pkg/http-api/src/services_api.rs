@@ -216,7 +216,8 @@ pub(crate) fn api_routes() -> ApiRoutes<Services> {
                 Access::TenantReader,
                 "The origins of problems",
             )
-            .query::<EnvironmentQuery>(),
+            .query::<EnvironmentQuery>()
+            .errors(&[(404, "There is no verdict on this environment.")]),
             problems,
         )
         .route(
@@ -279,7 +280,12 @@ async fn problems(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Json<ProblemsResponse>, Rejection> {
+    let selected = query.selected().map(str::to_owned);
     let Json(response) = map(services, query, uri, headers).await?;
+    // A check with a misspelled name must not pass for ever.
+    if let Some(why) = selected.and_then(|name| response.verdict.unknown_environment(&name)) {
+        return Err(Rejection::new(StatusCode::NOT_FOUND, why));
+    }
     Ok(Json(ProblemsResponse {
         tenant: response.tenant,
         verdict: response.verdict,

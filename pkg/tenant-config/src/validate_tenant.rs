@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api::environments;
 use api::processors::Processor;
 use settings::{Problem, duration};
 use traceql::pattern::FilterPattern;
@@ -41,6 +42,7 @@ const FIXED_SPAN_LABELS: [&str; 6] = [
 pub fn validate_tenant(config: &TenantConfig) -> Vec<Problem> {
     let mut problems = Found(Vec::new());
     problems.registry(&config.registry);
+    problems.environment_label(&config.registry);
     problems.positive(
         "metrics_generator.ingestion_time_range_slack",
         config.ingestion_time_range_slack,
@@ -191,6 +193,41 @@ impl Found {
                 "metrics_generator.native_histogram_bucket_factor",
                 format!("{factor} is not accepted; expected a number above 1"),
             );
+        }
+    }
+
+    /// Rejects settings that would keep an environment from having its own series, and so its own verdict. A label set
+    /// with the value of an external label shares its series with the one that lacks the label.
+    fn environment_label(&mut self, registry: &RegistryConfig) {
+        let label = environments::LABEL;
+        let conflicts = [
+            (
+                registry
+                    .external_labels
+                    .get(label)
+                    .is_some_and(|value| !value.is_empty()),
+                "rename or remove registry.external_labels.environment",
+            ),
+            (
+                registry.inject_tenant_id_as == label,
+                "change registry.inject_tenant_id_as",
+            ),
+            (
+                registry.instance_label_name == label,
+                "change registry.instance_label_name",
+            ),
+            (
+                registry.max_label_name_length < label.len(),
+                "raise registry.max_label_name_length",
+            ),
+        ];
+        for (is_conflict, advice) in conflicts {
+            if is_conflict && registry.separate_environments {
+                self.add(
+                    "metrics_generator.separate_environments",
+                    format!("cannot add the label `{label}`; an operator must {advice}"),
+                );
+            }
         }
     }
 
@@ -400,5 +437,24 @@ impl Found {
                 self.add(format!("{path}.value"), error.to_string());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn separate_environments_need_their_label() {
+        let mut config = TenantConfig::default();
+        let (registry, label) = (&mut config.registry, || environments::LABEL.to_owned());
+        registry
+            .external_labels
+            .insert(label(), "production".to_owned());
+        (registry.inject_tenant_id_as, registry.instance_label_name) = (label(), label());
+        registry.max_label_name_length = 10;
+        assert_eq!(validate_tenant(&config).len(), 0);
+        config.registry.separate_environments = true;
+        assert_eq!(validate_tenant(&config).len(), 4);
     }
 }

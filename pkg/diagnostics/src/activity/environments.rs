@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use api::environments::LABEL;
-use api::problems::{State, Verdict};
+use api::problems::{Problem, State, Verdict};
 use encoding::{FieldError, Fields, put_bytes};
 use model::LabelSet;
 use registry::{Baseline, LABEL_OVERFLOW};
@@ -133,6 +133,9 @@ impl Environments {
                 add(&mut all, environment.detector.verdict(), name);
             }
         }
+        if !self.by_name.is_empty() {
+            all.problems = interleaved(all.problems);
+        }
         all.mixed_environments.clone_from(&self.left_out);
         all
     }
@@ -206,4 +209,28 @@ fn add(all: &mut Verdict, one: &Verdict, name: &str) {
         }));
     }
     all.ended.sort_by_key(|problem| Reverse(problem.until_ms));
+}
+
+/// Puts the first problem of each environment before the second of any, and so on. Pages name only the first few.
+fn interleaved(problems: Vec<Problem>) -> Vec<Problem> {
+    let groups = problems.chunk_by(|a, b| a.environment == b.environment);
+    let places = Vec::from_iter(groups.flat_map(|group| 0..group.len()));
+    let mut placed = Vec::from_iter(places.into_iter().zip(problems));
+    placed.sort_by_key(|(place, _)| *place);
+    placed.into_iter().map(|(_, problem)| problem).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_problems_of_one_environment_do_not_hide_another() {
+        let problem = |name: &str| Problem {
+            environment: Some(name.to_owned()),
+            ..Problem::default()
+        };
+        let got = interleaved(["dev", "dev", "dev", "prod"].map(problem).into());
+        assert_eq!(got, ["dev", "prod", "dev", "dev"].map(problem));
+    }
 }

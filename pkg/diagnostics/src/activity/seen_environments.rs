@@ -29,7 +29,9 @@ impl SeenEnvironments {
         if self.sampled.load(Relaxed) >= SAMPLED_PUSHES {
             return;
         }
-        self.sampled.fetch_add(1, Relaxed);
+        if self.sampled.fetch_add(1, Relaxed) == 0 {
+            self.expire(now_ms);
+        }
         for name in names {
             let name = name.split_at(name.floor_char_boundary(MAX_NAME_BYTES)).0;
             let mut known = self.last_seen_ms.lock();
@@ -49,9 +51,29 @@ impl SeenEnvironments {
     /// Returns the recent names if there are several, and starts the next sample.
     pub fn several(&self, now_ms: i64) -> Vec<String> {
         self.resume();
-        let mut known = self.last_seen_ms.lock();
-        known.retain(|_, seen_ms| now_ms.abs_diff(*seen_ms) < KEPT_MS);
+        self.expire(now_ms);
+        let known = self.last_seen_ms.lock();
         let names = known.keys().filter(|_| known.len() > 1);
         names.map(ToString::to_string).collect()
+    }
+
+    fn expire(&self, now_ms: i64) {
+        let mut known = self.last_seen_ms.lock();
+        known.retain(|_, seen_ms| now_ms.abs_diff(*seen_ms) < KEPT_MS);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_names_make_room_without_a_page_view() {
+        let (seen, later_ms) = (SeenEnvironments::default(), KEPT_MS.cast_signed());
+        let old = Vec::from_iter((0..MAX_ENVIRONMENTS).map(|number| number.to_string()));
+        seen.sample(old.iter().map(String::as_str), 0);
+        seen.resume();
+        seen.sample(["production", "staging"].into_iter(), later_ms);
+        assert_eq!(seen.several(later_ms), ["production", "staging"]);
     }
 }

@@ -61,6 +61,13 @@ impl PossibleLabels {
             && self.required.iter().all(|name| labels.get(name).is_some())
     }
 
+    /// Returns whether a label set continues after a change of settings. Target info allows any label, so only the
+    /// change shows that its `environment` is obsolete.
+    pub fn allows_after(&self, before: &Self, labels: LabelSet<'_>) -> bool {
+        let is_removed = before.has_environment == Some(true) && self.has_environment != Some(true);
+        self.allows(labels) && !(is_removed && labels.get(environments::LABEL).is_some())
+    }
+
     /// Returns the labels that are possible now and were not with the settings `before`.
     pub fn added_since(&self, before: &Self) -> LabelChange {
         let mut added: Vec<String> = match (&self.names, &before.names) {

@@ -84,7 +84,10 @@ impl<'a> Graph<'a> {
                 }
             }
             for (_, node) in nodes.iter_mut().filter(|(name, _)| problem.is_at(name)) {
-                node.problem = Some(problem.kind);
+                // A service can have a problem in each environment, and a slowdown must not cover an outage.
+                if node.problem.is_none() || problem.kind != ProblemKind::Slow {
+                    node.problem = Some(problem.kind);
+                }
             }
         }
         let places: BTreeMap<&str, usize> = nodes.keys().copied().zip(0..).collect();

@@ -108,6 +108,15 @@ fn only_the_service_where_a_slowdown_starts_is_highlighted() {
 }
 
 #[test]
+fn slowdown_in_one_environment_does_not_cover_an_outage_in_another() {
+    let mut shop = shop();
+    shop.services[0].requests = requests(0.0, 0.0);
+    add_problem(&mut shop, "checkout", ProblemKind::Down, &[]);
+    add_problem(&mut shop, "checkout", ProblemKind::Slow, &[]);
+    assert!(page_of(&shop).contains(">down</text>"));
+}
+
+#[test]
 fn service_that_is_down_is_filled_and_its_failing_caller_is_not() {
     let mut shop = shop();
     shop.services[0].requests = requests(0.0, 0.0);

@@ -29,7 +29,7 @@ fn config(are_separate: bool) -> TenantConfig {
         ..TenantConfig::default()
     };
     config.registry.separate_environments = are_separate;
-    config.span_metrics.enable_target_info = are_separate;
+    config.span_metrics.enable_target_info = true;
     config.host_info.host_identifiers = vec!["service.name".to_owned()];
     config
 }
@@ -171,11 +171,9 @@ fn random_environments_behave_like_separate_tenants() {
                 );
             }
             let all = shared.instance.activity(None).verdict.problems.into_iter();
-            assert_eq!(
-                Vec::from_iter(all.map(|it| it.environment)),
-                troubled,
-                "seed {seed}"
-            );
+            let mut named = Vec::from_iter(all.map(|it| it.environment));
+            named.sort();
+            assert_eq!(named, troubled, "seed {seed}");
             if random.random_bool(0.3) {
                 for tenant in models.iter().chain([&shared]) {
                     tenant.load_activity(&tenant.instance.activity.export());
