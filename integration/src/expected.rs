@@ -55,6 +55,8 @@ pub struct Outcome {
     pub no_zero_sample: BTreeSet<SeriesId>,
     /// The number of series that have ended.
     pub ended: usize,
+    /// The most series that the destination had at one time.
+    pub peak: usize,
     /// Spans that reached the generator.
     pub spans_received: f64,
     /// Discarded spans by processor and reason.
@@ -201,6 +203,7 @@ impl Outcome {
         metrics: &Exposition,
     ) -> Self {
         let mut outcome = Self::default();
+        let mut changes = BTreeMap::<i64, isize>::new();
         for series in received.all_series(org_id) {
             let id = (series.name.clone(), series.labels.clone());
             if let Some(exemplar) = series.exemplars.last() {
@@ -214,12 +217,23 @@ impl Outcome {
             }
             let markers = usize::from(series.has_ended());
             outcome.ended += markers;
+            let times = series.points.iter().map(|it| it.0);
+            let times = times.chain(series.histograms.iter().map(|it| it.0));
+            if let Some((start, end)) = times.clone().min().zip(times.max()) {
+                *changes.entry(start).or_default() += 1;
+                *changes.entry(end).or_default() -= isize::from(series.has_ended());
+            }
             if let Some((_, histogram)) = series.histograms.iter().nth_back(markers) {
                 outcome.histograms.insert(id.clone(), histogram.clone());
             }
             if let Some((_, value)) = series.points.iter().nth_back(markers) {
                 outcome.samples.insert(id, *value);
             }
+        }
+        let mut active = 0_usize;
+        for change in changes.into_values() {
+            active = active.saturating_add_signed(change);
+            outcome.peak = outcome.peak.max(active);
         }
         let of_tenant = [("tenant", tenant)];
         outcome.spans_received = metrics.sum("spanmill_generator_spans_received_total", &of_tenant);

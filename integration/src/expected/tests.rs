@@ -63,6 +63,7 @@ fn lines_are_read_with_all_their_escapes() {
         exemplars: [(id(&[("a", "} {")]), (labels(&[("traceID", "ab")]), 40.0))].into(),
         no_zero_sample: [id(&[("a", "b")])].into(),
         ended: 0,
+        peak: 0,
         spans_received: 160.0,
         discarded: [(("all".to_owned(), "late".to_owned()), 2.0)].into(),
     };

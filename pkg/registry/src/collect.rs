@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use self::ending::{Ending, Endings};
 use crate::exemplars::Consumer;
+use crate::limits::Counts;
 use crate::sample_writer::{Reader, SampleWriter};
 use crate::schema::{Column, MetricKind, Part, Schema, cells_at};
 use crate::slots::{Slot, SlotHead, SlotMut, SlotState};
@@ -113,11 +114,7 @@ impl<'a> Collection<'a> {
         for index in retired {
             run.collect_table(tables, index);
         }
-        run.evicted = tables.lock().select_evictions(self.now_ms);
-        if !run.evicted.is_empty() && tables.lock().limiter.reserve().has_borrowed() {
-            // An evicted series may need its zero and its last value before that.
-            run.swap_ms = Some(self.now_ms - 1).filter(|swap_ms| self.zero_ms <= swap_ms - 2);
-        }
+        run.select_evictions(&mut tables.lock());
         for index in live {
             run.evicted.extend(replaced::find(tables, index));
             run.collect_table(tables, index);
@@ -148,6 +145,19 @@ impl<'a> Collection<'a> {
 }
 
 impl<S: SampleSink> Run<'_, S> {
+    fn select_evictions(&mut self, tables: &mut Tables) {
+        let (times, limiter) = (self.times, &mut tables.limiter);
+        if limiter.crowds_scrapes(Counts::default()) {
+            // An evicted series may need its zero and its last value before that.
+            self.swap_ms = Some(times.now_ms - 1).filter(|swap_ms| times.zero_ms <= swap_ms - 2);
+            if self.queues.is_some() {
+                // Pushes must not take the room of last values, which are only counted after the collection.
+                limiter.lingering = limiter.active();
+            }
+        }
+        self.evicted = tables.select_evictions(times.now_ms);
+    }
+
     fn collect_table(&mut self, tables: &Mutex<Tables>, index: usize) {
         self.endings.removed_buckets = tables.lock().removed_buckets(index);
         let added = tables.lock().take_added_parts(index);

@@ -1,6 +1,7 @@
 //! Admission control: limits the active series, label sets and label values of a tenant, with fair
 //! shares for its services.
 
+mod deferral;
 mod label_limiter;
 mod reserve;
 mod shares;
@@ -86,6 +87,8 @@ pub(crate) struct Limiter {
     added: Counts,
     shares: Shares,
     totals: Totals,
+    /// While there are overflow series, the ended series whose last values are still in scrapes.
+    pub(crate) lingering: Counts,
     /// Whether label sets are being moved from one table to another. Then the shares of services do
     /// not apply.
     is_moving: bool,
@@ -285,8 +288,14 @@ impl Limiter {
 
     /// Returns whether an overflow slot can get `more` series for its histograms, or keep them.
     pub(crate) fn has_room_for_histograms(&self, more: u64, had_them: bool) -> bool {
-        self.reserve
-            .has_room_for_histograms(more, had_them, self.own.series)
+        let histograms = Counts {
+            series: more,
+            entities: 0,
+        };
+        (had_them || more == 0 || !self.crowds_scrapes(histograms))
+            && self
+                .reserve
+                .has_room_for_histograms(more, had_them, self.own.series)
     }
 
     /// Counts an overflow slot that starts, changes or ends.
@@ -328,21 +337,21 @@ impl Limiter {
 
 impl Counts {
     /// Returns the counts of one label set.
-    fn one(series: u64) -> Self {
+    pub(crate) fn one(series: u64) -> Self {
         Self {
             series,
             entities: 1,
         }
     }
 
-    fn plus(self, other: Self) -> Self {
+    pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             series: self.series + other.series,
             entities: self.entities + other.entities,
         }
     }
 
-    fn minus(self, other: Self) -> Self {
+    pub(crate) fn minus(self, other: Self) -> Self {
         Self {
             series: self.series.saturating_sub(other.series),
             entities: self.entities.saturating_sub(other.entities),

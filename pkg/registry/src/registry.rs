@@ -188,6 +188,7 @@ impl Registry {
         let queues = self.unscraped.queues();
         let stats = collection.run(tables, is_last, queues, sink);
         drop(frozen);
+        self.show_deferred();
         if queues.is_none() && stats.postponed > 0 && self.has_pending_changes() {
             // A scrape that came too early for this collection also came before the end of the lives that wait.
             self.unscraped.note_early_scrape();
@@ -295,7 +296,7 @@ impl Registry {
 
     /// Returns the series and label sets that count against the limits.
     pub fn active(&self) -> Counts {
-        self.tables.lock().limiter.active()
+        self.tables.lock().active()
     }
 
     /// Returns the number of label sets of a table, without those of overflow series.

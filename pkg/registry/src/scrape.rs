@@ -129,7 +129,7 @@ impl Scrape {
             && column.metric.kind == MetricKind::Counter
             && !schema.overflow.stays_empty(column, labels);
         let is_absent = column.is_absent(row) && !needs_zero;
-        head.state == SlotState::Active && !is_absent && !head.omits(column)
+        head.state == SlotState::Active && !head.is_deferred && !is_absent && !head.omits(column)
     }
 
     fn reader(self, head: &SlotHead) -> Reader {

@@ -69,6 +69,8 @@ pub(crate) struct SlotHead {
     /// Whether its status label says "failure". The value alone does not tell, because the settings that wrote it
     /// may differ from those of the table that gets its counts.
     pub(crate) is_failure: bool,
+    /// Whether scrapes leave it out, because evicted series still have its room.
+    pub(crate) is_deferred: bool,
     /// The metrics that have been collected, one bit each. A zero sample precedes the first value
     /// of the others.
     pub(crate) collected: u8,
@@ -225,6 +227,7 @@ impl Slots {
             is_overflow,
             omits_histograms: false,
             is_failure: false,
+            is_deferred: false,
             collected: 0,
             exemplars: NONE,
             updated_ms: now_ms,
@@ -418,6 +421,7 @@ impl<'a> SlotMut<'a> {
     /// Ends the slot. The caller removes it from the limits.
     pub(crate) fn end(mut self) {
         self.head.state = SlotState::Ended;
+        self.head.is_deferred = false;
         self.clear_details();
         self.ended.push(self.number);
     }

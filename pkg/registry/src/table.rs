@@ -14,7 +14,7 @@ pub use self::label_changes::LabelChange;
 use self::label_changes::SupersedingLabels;
 use self::overflow::OverflowSlots;
 use crate::counter_increase::BaselineCopies;
-use crate::limits::{Limiter, Rejected};
+use crate::limits::{Counts, Limiter, Rejected};
 use crate::native_histogram::Addition;
 use crate::schema::{MetricKind, NativeColumn, Part, Schema, cells_at};
 use crate::slots::{Identity, Slot, SlotMut, SlotState, Slots};
@@ -188,7 +188,7 @@ impl Table {
         }
         let charge = self.schema.charge(labels);
         if self.is_live() {
-            return limiter.admit(charge);
+            return !limiter.crowds_scrapes(Counts::one(charge.series)) && limiter.admit(charge);
         }
         // Late counts end with the next collection, so they never become active series. They must keep their
         // labels, because a restored table does not know which of them is the status.

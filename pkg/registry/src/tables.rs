@@ -167,6 +167,18 @@ impl Tables {
         });
     }
 
+    /// Returns the active series, without those that wait for an eviction.
+    pub(crate) fn active(&self) -> Counts {
+        self.limiter.active().minus(self.unexported())
+    }
+
+    fn unexported(&self) -> Counts {
+        match self.holds_increments {
+            true => Counts::default(),
+            false => self.limiter.unexported(),
+        }
+    }
+
     pub(crate) fn stats(&self) -> RegistryStats {
         let mut demand = self.limiter.own();
         for table in &self.list {
@@ -175,8 +187,8 @@ impl Tables {
             demand.entities += rejected;
         }
         RegistryStats {
-            active: self.limiter.active(),
-            added: self.limiter.added(),
+            active: self.active(),
+            added: self.limiter.added().minus(self.unexported()),
             demand,
             updates_overflowed: self.updates_overflowed,
         }

@@ -15,6 +15,7 @@ use telemetry::Expected as _;
 use crate::binary_format::RestoreError;
 use crate::common_metrics::CommonMetrics;
 use crate::fingerprint::hash_labels;
+use crate::limits::Counts;
 use crate::schema::{Column, MetricKind, Part, Schema};
 use crate::slots::{Identity, Slot, SlotState};
 use crate::snapshot::{self, Snapshot, SnapshotHeader};
@@ -110,6 +111,37 @@ impl Unscraped {
         has_changed
     }
 
+    /// Tells the limiter how much room the entries take in scrapes, if the tenant is at its limit.
+    pub(crate) fn count_lingering(&self, tables: &mut Tables) {
+        tables.limiter.lingering = match tables.limiter.reserve().used().entities {
+            0 => Counts::default(),
+            _ => lingering(&self.entries.lock(), tables),
+        };
+    }
+
+    /// Lets scrapes show the deferred slots that fit beside the entries. Returns whether there were any.
+    pub(crate) fn show_deferred(&self, tables: &mut Tables) -> bool {
+        self.count_lingering(tables);
+        let (entries, scraped) = (&self.entries, *self.scraped.lock());
+        let before = tables.limiter.reserve().deferred();
+        // A zero must not come before the last value of an earlier life.
+        if before.entities == 0 || tables.list.iter().any(Table::has_pending_changes) {
+            return false;
+        }
+        for table in tables.list.iter_mut().filter(|it| it.is_live()) {
+            table.show_deferred(&mut tables.limiter, |table, slot| {
+                // Scrapers may have come since its start, so that time does not tell them that it is new.
+                if let Some(scraped) = scraped {
+                    Queues { entries, scraped }.add(Entry::Zero, table, slot, |column, _| {
+                        !slot.head.omits(column)
+                            && !table.schema.overflow.stays_empty(column, slot.labels())
+                    });
+                }
+            });
+        }
+        tables.limiter.reserve().deferred() != before
+    }
+
     /// Returns whether a series whose last value waits has begun again. Only a collection adds its zero.
     pub(crate) fn lacks_zeros(&self, tables: &Tables) -> bool {
         let entries = self.entries.lock();
@@ -177,6 +209,7 @@ impl Queues<'_> {
         let labels = identity.final_labels(slot.labels(), &mut buffer);
         // The two lowest values are no times.
         (END_SOON_MS + 2..self.scraped.counted_before_ms).contains(&slot.head.updated_ms)
+            && !slot.head.is_deferred
             && slot.head.started_ms <= self.scraped.started_until_ms
             && queue_of(&self.entries.lock(), labels).next().is_none()
     }
@@ -207,16 +240,46 @@ impl Queues<'_> {
                 .slots
                 .identity()
                 .final_labels(slot.labels(), &mut buffer);
-            let _ = append(
-                &mut self.entries.lock(),
-                kind,
-                labels,
-                (schema, slot),
-                includes,
-            )
-            .expected();
+            let lacks_zero = slot.head.is_deferred && kind == Entry::LastValue;
+            let entries = &mut self.entries.lock();
+            for kind in lacks_zero.then_some(Entry::Zero).into_iter().chain([kind]) {
+                let _ = append(entries, kind, labels, (schema, slot), includes).expected();
+            }
         }
     }
+}
+
+/// Returns at least the series that no longer count against the limits, but are still to come in scrapes.
+fn lingering(entries: &Tables, tables: &Tables) -> Counts {
+    let is_live = |labels: LabelSet<'_>, column: &Column| {
+        tables.live().any(|(_, table)| {
+            let slot = table
+                .slots
+                .find(table.slots.identity().fingerprint(labels), labels);
+            slot.is_some_and(|it| {
+                it.head.is_in_use() && !it.head.is_deferred && !it.head.omits(column)
+            }) && table
+                .schema
+                .metrics()
+                .any(|it| it.name == column.metric.name)
+        })
+    };
+    let mut lingering = Counts {
+        series: tables.live().map(|(_, it)| it.ending_histograms()).sum(),
+        entities: 0,
+    };
+    for table in &entries.list {
+        for entry in table.slots.active(0..table.slots.len()) {
+            let ended = table.schema.columns().iter().filter(|column| {
+                column.parts().any(|part| entry.is_collected(column, part))
+                    && !is_live(entry.labels(), column)
+            });
+            let series: u64 = ended.map(|column| column.series).sum();
+            lingering.series += series;
+            lingering.entities += u64::from(series > 0);
+        }
+    }
+    lingering
 }
 
 /// Removes an entry that all scrapers have had, and returns whether they have. `waiting` has the metrics of earlier

@@ -99,7 +99,7 @@ pub(super) fn limited(limit: u64, recorded: &Outcome, ours: &Outcome) -> Vec<Str
     }
     // Label sets end when the totals of services need their room.
     let all: usize = slots.values().map(BTreeSet::len).sum();
-    let active = all.saturating_sub(ours.ended);
+    let active = all.saturating_sub(ours.ended).max(ours.peak);
     if active as u64 > limit.max(SMALLEST_LIMIT) {
         differences.push(format!("{active} series, the limit is {limit}"));
     }

@@ -35,6 +35,8 @@ pub(crate) struct Claim {
     pub(crate) histograms: u64,
     /// The total of a service that it counts, if any.
     pub(crate) total: Option<Total>,
+    /// Whether scrapes do not show it yet.
+    pub(crate) is_deferred: bool,
 }
 
 /// The overflow slots of all tables, counted against the reserves of both limits.
@@ -43,6 +45,7 @@ pub(crate) struct Reserve {
     series: Account,
     entities: Account,
     used: Counts,
+    deferred: Counts,
 }
 
 /// The reserve of one limit. All numbers are series, or all are label sets.
@@ -86,6 +89,11 @@ impl Reserve {
     /// Returns the overflow series and their label sets.
     pub(crate) fn used(&self) -> Counts {
         self.used
+    }
+
+    /// Returns those of them that scrapes do not show yet.
+    pub(crate) fn deferred(&self) -> Counts {
+        self.deferred
     }
 
     /// Returns the size, including what totals have borrowed.
@@ -151,6 +159,10 @@ impl Reserve {
     fn change(&mut self, claim: Claim, change: fn(&mut u64, u64)) {
         change(&mut self.used.series, claim.series());
         change(&mut self.used.entities, 1);
+        if claim.is_deferred {
+            change(&mut self.deferred.series, claim.series());
+            change(&mut self.deferred.entities, 1);
+        }
         // A slot without any series still takes memory, so it has to count.
         let essential = claim.essential.max(1);
         self.series

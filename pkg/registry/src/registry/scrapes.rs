@@ -109,6 +109,19 @@ impl Registry {
             // The state has changed, so it has to be saved again.
             self.lanes.count_batch();
         }
+        if self.show_deferred() {
+            // Their zeros are in this round.
+            self.unscraped.advance(round);
+        }
+    }
+
+    /// Lets scrapes show the deferred series for which they have room by now. Returns whether there were any.
+    pub(super) fn show_deferred(&self) -> bool {
+        let has_shown = self.unscraped.show_deferred(&mut self.tables.lock());
+        if has_shown {
+            self.lanes.count_batch();
+        }
+        has_shown
     }
 
     /// Returns the most last values and zeros that wait for any label set.
@@ -137,7 +150,9 @@ impl Registry {
     ///
     /// [`RestoreError`]. Then nothing has changed.
     pub fn restore_unscraped(&self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        self.unscraped.restore(snapshot)
+        self.unscraped.restore(snapshot)?;
+        self.unscraped.count_lingering(&mut self.tables.lock());
+        Ok(())
     }
 
     fn queued(&self, family: &Family, scrape: Scrape) -> Queued {

@@ -21,6 +21,8 @@ const SERVICE_OVERFLOW: u8 = 2;
 const NO_HISTOGRAMS: u8 = 4;
 /// Marks a slot whose status label says "failure". Version 0.1.0 ignores it.
 const FAILURE: u8 = 8;
+/// Marks an overflow slot that scrapes do not show yet. Versions up to 0.2.0 ignore it.
+const DEFERRED: u8 = 16;
 
 const COLLECTED: u8 = 1;
 const RESTART: u8 = 2;
@@ -58,7 +60,11 @@ pub(super) fn put_slot(out: &mut Vec<u8>, schema: &Schema, slot: Slot<'_>, times
         (true, _) => SERVICE_OVERFLOW,
     };
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-    out.push(kind | flag(head.omits_histograms, NO_HISTOGRAMS) | flag(head.is_failure, FAILURE));
+    out.push(
+        kind | flag(head.omits_histograms, NO_HISTOGRAMS)
+            | flag(head.is_failure, FAILURE)
+            | flag(head.is_deferred, DEFERRED),
+    );
     out.push(head.collected);
     times.put(out, head.started_ms);
     times.put(out, head.updated_ms);
@@ -113,6 +119,9 @@ pub(super) fn read_slot(
     let updated_ms = times.read(fields)?;
     let labels = LabelSet::from_canonical(fields.bytes()?);
     let number = table.readmit(labels, is_overflow, flags & NO_HISTOGRAMS != 0, limiter);
+    if let Some(number) = number.filter(|_| flags & DEFERRED != 0) {
+        table.set_deferred(number, true, limiter);
+    }
     let slot = number.and_then(|number| table.slots.get_mut(number));
     let slot = slot.ok_or(RestoreError::damaged("a label set occurs twice"))?;
     slot.head.state = SlotState::Active;

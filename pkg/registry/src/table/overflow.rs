@@ -10,8 +10,8 @@ use telemetry::Expected;
 
 use super::{END_SOON_MS, Table};
 use crate::fingerprint::hash_label;
-use crate::limits::{Claim, Class, Limiter};
-use crate::slots::SlotState;
+use crate::limits::{Claim, Class, Counts, Limiter};
+use crate::slots::{Slot, SlotState};
 
 /// The label of overflow series.
 const OVERFLOW_LABEL: &str = "metric_overflow";
@@ -115,8 +115,40 @@ impl Table {
         self.note_failure(number, self.schema.overflow.has_failure_status(labels));
         self.set_omits_histograms(number, true);
         self.claim(number, class, limiter);
+        if self.is_live() && limiter.crowds_scrapes(Counts::default()) {
+            self.set_deferred(number, true, limiter);
+        }
         self.offer_histograms(number, limiter);
         Some(number)
+    }
+
+    /// Sets whether scrapes leave out an overflow slot. No scrape may have shown one that becomes deferred.
+    pub(crate) fn set_deferred(&mut self, number: u32, is_deferred: bool, limiter: &mut Limiter) {
+        if let Some(class) = self.overflows.class(number)
+            && let Some(slot) = self.slots.get_mut(number)
+        {
+            slot.head.is_deferred = is_deferred;
+            self.claim(number, class, limiter);
+        }
+    }
+
+    /// Lets scrapes show the deferred slots for which they have room, and calls `shown` with each.
+    pub(crate) fn show_deferred(
+        &mut self,
+        limiter: &mut Limiter,
+        mut shown: impl FnMut(&Self, Slot<'_>),
+    ) {
+        let claims = self.overflows.claims.iter();
+        let deferred = claims.filter(|(_, of)| of.0.is_deferred);
+        let deferred: Vec<_> = deferred.map(|(slot, of)| (*slot, of.0.series())).collect();
+        for (number, series) in deferred {
+            if limiter.can_show(series) {
+                self.set_deferred(number, false, limiter);
+                if let Some(slot) = self.slots.get(number) {
+                    shown(self, slot);
+                }
+            }
+        }
     }
 
     /// Starts an overflow slot. `ended` is the slot that the label set had, if it is not freed yet.
@@ -210,6 +242,20 @@ impl Table {
         false
     }
 
+    /// Returns the series of the histograms that have lost their room, and that no collection has ended yet.
+    pub(crate) fn ending_histograms(&self) -> u64 {
+        let slots = self
+            .overflows
+            .claims
+            .keys()
+            .filter_map(|it| self.slots.get(*it));
+        let ending = slots.filter(|slot| {
+            let mut parts = self.schema.parts();
+            parts.any(|(column, part)| slot.head.omits(column) && slot.is_collected(column, part))
+        });
+        ending.count() as u64 * self.schema.optional_series()
+    }
+
     /// Lets an excess slot end after its last values have been collected.
     pub(crate) fn end_soon_if_excess(&mut self, number: u32) {
         if self.overflows.class(number) == Some(Class::Excess)
@@ -237,9 +283,11 @@ impl Table {
     fn claim_of(&self, number: u32, class: Class) -> Claim {
         let optional = self.schema.optional_series();
         let slot = self.slots.get(number);
+        let is_deferred = slot.is_some_and(|slot| slot.head.is_deferred);
         let slot = slot.filter(|_| !matches!(class, Class::Shared | Class::Excess));
         Claim {
             class,
+            is_deferred,
             total: slot.and_then(|slot| self.schema.total(slot.labels())),
             essential: self.schema.series() - optional,
             histograms: if self.omits_histograms(number) {

@@ -199,6 +199,9 @@ fn move_slot(
     };
     let existing = next.slots.get(number).map(|existing| *existing.head);
     let existing = existing.filter(|head| head.state == SlotState::Active);
+    if old.is_deferred && existing.is_none() {
+        next.set_deferred(number, true, limiter);
+    }
     // Moving does not count as an update, so the slot keeps its age.
     let updated_ms = existing.map_or(old.updated_ms, |head| head.updated_ms.max(old.updated_ms));
     let Some(new) = common.add(slot, next, number, limiter, now_ms) else {

@@ -508,7 +508,7 @@ fn limit_on_label_values_does_not_replace_the_status() {
 }
 
 /// forall limits from the smallest, histograms, floods, helpers, restarts, changes of bounds and pauses:
-/// destinations and scrapers have at most the limit after each collection, and their counters miss nothing.
+/// destinations and scrapers never have more than the limit, and their counters miss nothing.
 #[test]
 fn forall_histories_the_cap_holds_and_no_failure_is_lost() {
     for seed in 0..96 {
@@ -578,10 +578,10 @@ fn forall_histories_the_cap_holds_and_no_failure_is_lost() {
                 ),
                 limit => assert!(series <= limit, "{series}: {what}"),
             };
-            tenant.collect();
             let active = tenant.registry.active();
             check((active.series, active.entities));
             check(tenant.scraped());
+            tenant.collect();
             check(tenant.destination.counts());
             let received = [
                 tenant.destination.increase("calls", &[]),

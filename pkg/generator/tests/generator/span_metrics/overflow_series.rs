@@ -7,7 +7,7 @@ const FAILED: &str = "traces_service_graph_request_failed_total";
 const ERROR: &str = "status_code=\"STATUS_CODE_ERROR\"";
 
 /// Returns the series after a scanner has filled the limit, and `shop` has then called `bank` once with
-/// each status.
+/// each status. They are from scrapes before and after a collection, which must both be within the limit.
 async fn after_an_outage(limit: u64, change: fn(&mut TenantConfig)) -> BTreeMap<String, f64> {
     let mut config = TenantConfig {
         processors: Processors::from_iter([Processor::SpanMetrics, Processor::ServiceGraphs]),
@@ -41,7 +41,13 @@ async fn after_an_outage(limit: u64, change: fn(&mut TenantConfig)) -> BTreeMap<
         harness.push_spans(SHOP, vec![side(3, 2)]);
         harness.push_spans(&[("service.name", "bank")], vec![side(2, 3)]);
     }
-    harness.scrape().await
+    let before = harness.scrape().await;
+    harness.generator.stop();
+    let after = harness.scrape().await;
+    for series in [&before, &after] {
+        assert!(series.len() as u64 <= limit.max(8), "{limit}: {series:?}");
+    }
+    before.into_iter().chain(after).collect()
 }
 
 fn sum(series: &BTreeMap<String, f64>, parts: &[&str]) -> f64 {
@@ -54,16 +60,6 @@ fn sum(series: &BTreeMap<String, f64>, parts: &[&str]) -> f64 {
 async fn cap_holds_and_failures_show_from_a_limit_of_eight() {
     for limit in 1..=120 {
         let series = after_an_outage(limit, |_| {}).await;
-        // No collection has evicted the label sets whose room the totals of services have taken.
-        let overflow = series
-            .keys()
-            .filter(|it| it.contains("metric_overflow"))
-            .count() as u64;
-        assert!(overflow <= limit.max(8), "{limit}: {series:?}");
-        assert!(
-            series.len() as u64 - overflow <= limit.div_ceil(2),
-            "{limit}: {series:?}"
-        );
         if limit >= 50 {
             assert_eq!(sum(&series, &[CALLS, "service=\"bank\""]), 3.0, "{limit}");
         }
@@ -114,7 +110,6 @@ async fn overflow_series_keep_service_kind_and_status_with_any_settings() {
     ];
     for (name, change, parts) in cases {
         let series = after_an_outage(200, change).await;
-        assert!(series.len() <= 200, "{name}: {}", series.len());
         let kept = ["metric_overflow", ERROR, "span_kind=\"SPAN_KIND_CLIENT\""];
         assert_eq!(sum(&series, &[parts, &kept].concat()), 1.0, "{name}");
         let edge = [FAILED, "client=\"shop\"", "server=\"bank\""];

@@ -1,5 +1,7 @@
 //! A service keeps its totals at the limit, and has one share of it.
 
+use spanmill_registry::{Scrape, Scraped};
+
 use super::*;
 
 impl Tenant {
@@ -8,6 +10,38 @@ impl Tenant {
             .destination
             .increase("calls", &[&format!("service={service}")]);
         [calls, self.errors_of(service)]
+    }
+
+    /// Scrapes like Prometheus, and returns the number of series. The time serves as the number of the round.
+    fn scrape_into(&mut self, stored: &mut Destination, last: &mut Scraped) -> u64 {
+        let (registry, now_ms) = (&self.registry, self.now_ms);
+        registry.advance_unscraped(now_ms);
+        let scrape = Scrape {
+            now_ms,
+            takes_exemplars: false,
+            last_ms: Some(last.round),
+        };
+        let mut response = Destination::default();
+        for family in registry.families_for(scrape) {
+            registry.scrape(&family, scrape, &mut response, |_| true);
+            registry.scrape_queued(&family, scrape, &mut response, |_| true);
+        }
+        for (id, value) in &response.live {
+            let before = stored.live.insert(id.clone(), *value).unwrap_or(*value);
+            *stored.increases.entry(id.clone()).or_default() += if *value < before {
+                *value
+            } else {
+                value - before
+            };
+        }
+        *last = Scraped {
+            round: now_ms,
+            counted_before_ms: now_ms,
+            started_until_ms: last.round,
+        };
+        registry.note_scraped(Some(*last));
+        self.now_ms += 1;
+        response.counts().0
     }
 
     /// Returns how many of 30 new endpoints of a service get series of their own.
@@ -107,6 +141,63 @@ fn service_has_one_share_in_all_tables() {
             tenant.apply(2, &[("job", job), ("instance", &id)], &[1.0]);
         }
         assert_eq!(tenant.admitted_endpoints("calm"), 30, "{name}");
+    }
+}
+
+/// forall orders of traffic, collections, scrapes and restarts, with ever more services: no scrape and no query has more
+/// than the limit, and the scraper gets all calls of each service.
+#[test]
+fn forall_histories_scrapes_keep_the_cap_and_the_totals() {
+    for seed in 0..20 {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let limit = random.random_range(500..800);
+        let mut tenant = Tenant::with_limit(limit);
+        let (mut stored, mut sent) = (Destination::default(), BTreeMap::<String, f64>::new());
+        let mut last = Scraped {
+            round: 0,
+            counted_before_ms: 0,
+            started_until_ms: 0,
+        };
+        tenant.scrape_into(&mut stored, &mut last);
+        for step in 1..40 {
+            let has_traffic = step < 30;
+            for _ in 0..random.random_range(0..60) * u32::from(has_traffic) {
+                let [service, name] =
+                    [3 * step, 3].map(|of| random.random_range(0..of).to_string());
+                tenant.span(
+                    &service,
+                    &name,
+                    if random.random() { "error" } else { "unset" },
+                );
+                *sent.entry(format!("service={service}")).or_default() += 1.0;
+            }
+            assert!(tenant.scraped().0 <= limit, "seed {seed}");
+            assert!(tenant.registry.active().series <= limit, "seed {seed}");
+            if !has_traffic || random.random() || tenant.registry.has_pending_changes() {
+                tenant.collect();
+            }
+            if random.random_bool(0.1) {
+                let unscraped = tenant.registry.save_unscraped(&tenant.header());
+                tenant.restart();
+                tenant.registry.restore_unscraped(&unscraped).unwrap();
+                tenant.registry.note_scraped(Some(last));
+            }
+            if !has_traffic || random.random() {
+                let series = tenant.scrape_into(&mut stored, &mut last);
+                assert!(
+                    series <= limit,
+                    "seed {seed}, step {step}: {series} of {limit}"
+                );
+            }
+        }
+        for (service, want) in &sent {
+            assert_eq!(
+                stored.increase("calls", &[service]),
+                *want,
+                "seed {seed}, {service}"
+            );
+        }
+        assert!(tenant.destination.peak() <= limit, "seed {seed}");
     }
 }
 
