@@ -31,7 +31,7 @@ impl EdgeFamilies {
         Self {
             items: registry.add(
                 "processor_service_graphs_edges",
-                "Items in the edge store: half edges, bridging spans, and marks of filtered spans",
+                "Items in the edge store: half edges, bridging spans, and filtered spans",
             ),
             waiting_spans: registry.add(
                 "processor_service_graphs_waiting_spans",
