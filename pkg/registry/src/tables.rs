@@ -151,6 +151,8 @@ impl Tables {
         self.limiter.rearranging(|limiter| {
             let tables = self.list.iter_mut();
             let mut evicted: Vec<_> = tables.map(|it| (it.evict_overflow(limiter), it)).collect();
+            // Totals can borrow, so they leave the reserve to the slots that cannot.
+            evicted.sort_by_key(|(_, table)| table.schema.has_totals());
             // All names come before any histogram.
             for (slots, table) in &mut evicted {
                 for (number, class) in slots {
@@ -165,6 +167,18 @@ impl Tables {
         });
     }
 
+    /// Returns the active series, without those that wait for an eviction.
+    pub(crate) fn active(&self) -> Counts {
+        self.limiter.active().minus(self.unexported())
+    }
+
+    fn unexported(&self) -> Counts {
+        match self.holds_increments {
+            true => Counts::default(),
+            false => self.limiter.unexported(),
+        }
+    }
+
     pub(crate) fn stats(&self) -> RegistryStats {
         let mut demand = self.limiter.own();
         for table in &self.list {
@@ -173,8 +187,8 @@ impl Tables {
             demand.entities += rejected;
         }
         RegistryStats {
-            active: self.limiter.active(),
-            added: self.limiter.added(),
+            active: self.active(),
+            added: self.limiter.added().minus(self.unexported()),
             demand,
             updates_overflowed: self.updates_overflowed,
         }

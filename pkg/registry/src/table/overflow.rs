@@ -1,15 +1,17 @@
 //! Overflow slots: they hold the counts of label sets over the limits, within the reserve. They always
-//! keep the status. While there is room, they also keep the names of services, and histograms.
+//! keep the status. While there is room, they also keep the names of services, and histograms. The totals of
+//! services can also borrow the room of ordinary label sets, which the next collection then evicts.
 
 use std::collections::{BTreeMap, HashMap};
-use std::slice;
+use std::{iter, slice};
 
 use model::{LabelSet, LabelSetBuf};
 use telemetry::Expected;
 
 use super::{END_SOON_MS, Table};
-use crate::limits::{Claim, Class, Limiter, ServiceKeys};
-use crate::slots::SlotState;
+use crate::fingerprint::hash_label;
+use crate::limits::{Claim, Class, Counts, Limiter};
+use crate::slots::{Slot, SlotState};
 
 /// The label of overflow series.
 const OVERFLOW_LABEL: &str = "metric_overflow";
@@ -38,13 +40,13 @@ impl Table {
         let mut buffer = std::mem::take(&mut self.overflows.buffer);
         let number = (0..3).find_map(|attempt| {
             let rule = &self.schema.overflow;
-            let (services, kind) = match attempt {
-                0 => (rule.services.as_slice(), rule.kind.as_ref()),
-                1 => (slice::from_ref(self.busier_side(labels)?), None),
-                _ => (&[][..], None),
+            let (services, kinds) = match attempt {
+                0 => (rule.services.as_slice(), rule.kinds.as_slice()),
+                1 => (slice::from_ref(self.busier_side(labels)?), &[][..]),
+                _ => (&[][..], &[][..]),
             };
             buffer.clear();
-            for name in services.iter().chain(kind) {
+            for name in services.iter().chain(kinds) {
                 buffer.push(name, labels.get(name).unwrap_or(""));
             }
             // Last, so that they win if settings give another label the same name.
@@ -100,7 +102,8 @@ impl Table {
         // calls leaves room for those of others.
         let call = self.call(labels).into_iter().flatten();
         let taken = call.map(|service| self.overflows.calls_of(service)).max();
-        if self.free_overflow_slots(class, limiter) <= taken.unwrap_or(0) {
+        let class = self.place(class, taken.unwrap_or(0), limiter)?;
+        if class == Class::Borrowed && !limiter.can_book(self.schema.total(labels)?) {
             return None;
         }
         if let Some(number) = in_use {
@@ -112,8 +115,40 @@ impl Table {
         self.note_failure(number, self.schema.overflow.has_failure_status(labels));
         self.set_omits_histograms(number, true);
         self.claim(number, class, limiter);
+        if self.is_live() && limiter.crowds_scrapes(Counts::default()) {
+            self.set_deferred(number, true, limiter);
+        }
         self.offer_histograms(number, limiter);
         Some(number)
+    }
+
+    /// Sets whether scrapes leave out an overflow slot. No scrape may have shown one that becomes deferred.
+    pub(crate) fn set_deferred(&mut self, number: u32, is_deferred: bool, limiter: &mut Limiter) {
+        if let Some(class) = self.overflows.class(number)
+            && let Some(slot) = self.slots.get_mut(number)
+        {
+            slot.head.is_deferred = is_deferred;
+            self.claim(number, class, limiter);
+        }
+    }
+
+    /// Lets scrapes show the deferred slots for which they have room, and calls `shown` with each.
+    pub(crate) fn show_deferred(
+        &mut self,
+        limiter: &mut Limiter,
+        mut shown: impl FnMut(&Self, Slot<'_>),
+    ) {
+        let claims = self.overflows.claims.iter();
+        let deferred = claims.filter(|(_, of)| of.0.is_deferred);
+        let deferred: Vec<_> = deferred.map(|(slot, of)| (*slot, of.0.series())).collect();
+        for (number, series) in deferred {
+            if limiter.can_show(series) {
+                self.set_deferred(number, false, limiter);
+                if let Some(slot) = self.slots.get(number) {
+                    shown(self, slot);
+                }
+            }
+        }
     }
 
     /// Starts an overflow slot. `ended` is the slot that the label set had, if it is not freed yet.
@@ -157,7 +192,7 @@ impl Table {
         };
         let has_failures = self.schema.overflow.has_failures(&self.schema, slot.row());
         let class = self.class_of(slot.labels(), has_failures || former == Class::Failure);
-        if self.free_overflow_slots(class, limiter) > 0 {
+        if let Some(class) = self.place(class, 0, limiter) {
             let claim = Claim {
                 histograms: 0,
                 ..self.claim_of(number, class)
@@ -207,6 +242,20 @@ impl Table {
         false
     }
 
+    /// Returns the series of the histograms that have lost their room, and that no collection has ended yet.
+    pub(crate) fn ending_histograms(&self) -> u64 {
+        let slots = self
+            .overflows
+            .claims
+            .keys()
+            .filter_map(|it| self.slots.get(*it));
+        let ending = slots.filter(|slot| {
+            let mut parts = self.schema.parts();
+            parts.any(|(column, part)| slot.head.omits(column) && slot.is_collected(column, part))
+        });
+        ending.count() as u64 * self.schema.optional_series()
+    }
+
     /// Lets an excess slot end after its last values have been collected.
     pub(crate) fn end_soon_if_excess(&mut self, number: u32) {
         if self.overflows.class(number) == Some(Class::Excess)
@@ -233,8 +282,13 @@ impl Table {
 
     fn claim_of(&self, number: u32, class: Class) -> Claim {
         let optional = self.schema.optional_series();
+        let slot = self.slots.get(number);
+        let is_deferred = slot.is_some_and(|slot| slot.head.is_deferred);
+        let slot = slot.filter(|_| !matches!(class, Class::Shared | Class::Excess));
         Claim {
             class,
+            is_deferred,
+            total: slot.and_then(|slot| self.schema.total(slot.labels())),
             essential: self.schema.series() - optional,
             histograms: if self.omits_histograms(number) {
                 0
@@ -260,7 +314,7 @@ impl Table {
     /// to them, as those of the first and second 0.1.0, which lack the status.
     fn class_of(&self, labels: LabelSet<'_>, has_failures: bool) -> Class {
         let rule = &self.schema.overflow;
-        let is_name = |name: &str| rule.services.iter().chain(&rule.kind).any(|it| it == name);
+        let is_name = |name: &str| rule.services.iter().chain(&rule.kinds).any(|it| it == name);
         let status = rule.status(labels, has_failures);
         let mut further = labels
             .iter()
@@ -279,17 +333,21 @@ impl Table {
         }
     }
 
-    fn free_overflow_slots(&self, class: Class, limiter: &Limiter) -> u64 {
+    /// Returns the class in which more than `kept_free` slots are free: the wanted one, or that of totals which borrow.
+    fn place(&self, wanted: Class, kept_free: u64, limiter: &Limiter) -> Option<Class> {
         let essential = self.schema.series() - self.schema.optional_series();
-        limiter.reserve().free_slots(class, essential)
+        let can_borrow = wanted != Class::Excess && self.schema.has_totals();
+        let mut classes = iter::once(wanted).chain(can_borrow.then_some(Class::Borrowed));
+        classes.find(|class| limiter.reserve().free_slots(*class, essential) > kept_free)
     }
 
     /// Returns the keys of client and server, if the labels name both.
     fn call(&self, labels: LabelSet<'_>) -> Option<[u64; 2]> {
-        let names = &self.schema.overflow.services;
-        let has_both = names.len() == 2 && names.iter().all(|name| labels.get(name).is_some());
-        let [client, server]: ServiceKeys = has_both.then(|| self.schema.services(labels))?;
-        Some([client?, server?])
+        let [client, server] = self.schema.overflow.services.as_slice() else {
+            return None;
+        };
+        let key = |name: &str| Some(hash_label(name, labels.get(name)?));
+        Some([key(client)?, key(server)?])
     }
 
     /// Returns the label of the side of a call that is in more slots.

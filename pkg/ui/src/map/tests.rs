@@ -60,6 +60,7 @@ fn add_problem(
         service: service.to_owned(),
         kind,
         evidence: format!("numbers of {service}"),
+        environment: None,
         affected: affected.iter().map(|name| (*name).to_owned()).collect(),
         ..Problem::default()
     });
@@ -104,6 +105,15 @@ fn only_the_service_where_a_slowdown_starts_is_highlighted() {
     let mut classes = values(page.split("map-legend").next().unwrap(), "class");
     classes.retain(|class| class.contains("slowed"));
     assert_eq!(classes, ["node fine affected slowed", "node some slowed"]);
+}
+
+#[test]
+fn slowdown_in_one_environment_does_not_cover_an_outage_in_another() {
+    let mut shop = shop();
+    shop.services[0].requests = requests(0.0, 0.0);
+    add_problem(&mut shop, "checkout", ProblemKind::Down, &[]);
+    add_problem(&mut shop, "checkout", ProblemKind::Slow, &[]);
+    assert!(page_of(&shop).contains(">down</text>"));
 }
 
 #[test]

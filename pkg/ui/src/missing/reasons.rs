@@ -36,6 +36,11 @@ pub fn explain(reason: &str) -> Option<Reason> {
             "Change the policy if these calls should be on the map.",
             &["metrics_generator.processor.service_graphs.filter_policies"],
         ),
+        "requests_filtered" => (
+            "Excluded by a filter policy of requests",
+            "Change the policy if these requests should count.",
+            &["metrics_generator.processor.requests.filter_policies"],
+        ),
         "unpaired" => (
             "The other side of their call never arrived",
             "Check that the other service sends traces to this tenant, too, and that trace context \
@@ -84,8 +89,8 @@ pub(super) fn explain_to_customer(reason: &str) -> Option<Reason> {
             "Remove a label with many values, or ask for a higher limit.",
         ),
         "processor_off" => ("These metrics are off", ASK_OPERATOR),
-        // The finding has a more exact text if all spans of the service are internal.
-        "kind_not_applicable" => return None,
+        // The finding has a more exact text if all spans of the service have this reason.
+        "kind_not_applicable" | "no_request" => return None,
         other => return discards::explain_to_customer(other),
     };
     Some(Reason {

@@ -6,10 +6,13 @@
 //!
 //! A result must not depend on the order of arrival, and a call that has counted cannot be taken back. So each rule
 //! that discards a span has to stay true whichever spans follow. `tests/specification.rs` has the expected results.
+//!
+//! Filtered spans are matched like all others, and their edges are dropped: docs/internals/adr/0087-filter-after-pairing.md.
 
 // Long file: it has every cause of a change of phase, and the rules depend on each other.
 
 use hashbrown::HashSet;
+use telemetry::Expected as _;
 
 use super::edge::{Connection, Edge, EdgeLabels, connection};
 use super::edge_updates::{EdgeUpdates, ExpiredEdge};
@@ -182,6 +185,9 @@ impl Matcher<'_> {
     /// Adds a half-edge, and completes the edges that it is part of.
     #[inline]
     pub(crate) fn offer(&mut self, mut half: HalfEdge, trace: Trace, labels: HalfLabels) {
+        if half.is_filtered {
+            self.edges.reject(&half);
+        }
         let labels = match labels {
             HalfLabels::Unneeded => None,
             HalfLabels::Known(labels) => Some(labels),
@@ -193,9 +199,8 @@ impl Matcher<'_> {
         }
         match (half.role, labels) {
             (Role::Client, Some(labels)) => self.add_client(half, trace, labels),
-            (Role::Client, None) => self.add_filtered_client(&half, trace),
             (Role::Server, Some(labels)) => self.add_server(half, trace, labels),
-            (Role::Server, None) => self.add_filtered_server(half, trace),
+            (Role::Client | Role::Server, None) => telemetry::broken_invariant(),
             (Role::Internal, labels) => self.add_internal_span(&half, trace, labels),
         }
     }
@@ -268,44 +273,13 @@ impl Matcher<'_> {
         self.wait(server, trace, Indexes::new(is_parent, true));
     }
 
-    fn add_filtered_server(&mut self, mut half: HalfEdge, trace: Trace) {
-        if half.shares_id {
-            // Only the id leads to the caller, which even a root has.
-            (half.parent_span_id, half.is_root) = (half.span_id, false);
-        }
-        self.edges
-            .discard(&half, DiscardReason::ServiceGraphsFiltered);
-        let client = self.find_client_with_same_id(&half, trace);
-        let client = client.or_else(|| self.find_parent_client(&half, trace, None));
-        let Some(position) = client else {
-            if !half.is_root {
-                // The span waits without labels, so that its client span is discarded and does not count as
-                // unpaired.
-                let server = PendingSpan::new(&half, None, self.now_ms);
-                self.wait(server, trace, Indexes::CALLEES);
-            }
-            return;
-        };
-        if let Some(client) = self.shard.get(position)
-            && client.spans() > 0
-            && !self.is_query(client.is(Fact::Database))
-        {
-            let client = client.half();
-            self.edges
-                .discard(&client, DiscardReason::ServiceGraphsFiltered);
-            self.shard.advance(position, Transition::Settle);
-        }
-    }
-
     /// Matches a server span with the client span at a position.
     fn match_server(&mut self, position: u32, half: HalfEdge, trace: Trace, labels: SharedLabels) {
         let Some(client) = self.shard.get(position) else {
             return;
         };
-        let Some(client_labels) = client.labels.clone() else {
-            return self
-                .edges
-                .discard(&half, DiscardReason::ServiceGraphsFiltered);
+        let Some(client_labels) = client.labels.clone().expected() else {
+            return;
         };
         if self.is_query(client.is(Fact::Database)) {
             self.keep_server_as_parent(&half, trace, &labels);
@@ -318,9 +292,10 @@ impl Matcher<'_> {
         // Read before the call is recorded and the client is settled, after which the client looks counted. It can have the later
         // arrival if the server span came from another generator or from Kafka.
         let (caller, is_client_last) = (client.half(), client.since_ms() > self.now_ms);
-        let is_first = client.called() == 0;
+        let is_first = is_first_callee(client.called(), &labels);
         let sides = [(&caller, &client_labels), (&half, &labels)];
-        if !self.record_call(position, trace, connection(&caller, &half), sides) {
+        let Some(connection) = self.record_call(position, trace, connection(&caller, &half), sides)
+        else {
             // Another span of the service was matched already. This one waits in case the trace is
             // sent again with the same ids, which repeats all of its calls.
             let mut server = PendingSpan::new(&half, Some(labels), self.now_ms);
@@ -328,7 +303,7 @@ impl Matcher<'_> {
             let is_parent = self.rules.keeps_parents() && half.span_id != [0; 8];
             self.wait(server, trace, Indexes::new(is_parent, true));
             return;
-        }
+        };
         self.shard.advance(position, Transition::Settle);
         if self.rules.count_unpaired {
             self.edges
@@ -339,7 +314,7 @@ impl Matcher<'_> {
         }
         self.keep_server_as_parent(&half, trace, &labels);
         let last = if is_client_last { &caller } else { &half };
-        self.complete_pair((&caller, client_labels), (&half, labels), last);
+        self.complete_pair(connection, (&caller, client_labels), (&half, labels), last);
     }
 
     /// Adds an internal span. Servers that wait for it now wait for its parent instead, and may be
@@ -385,12 +360,13 @@ impl Matcher<'_> {
     /// Completes the edge of a client span and its server span.
     fn complete_pair(
         &mut self,
+        connection: Connection,
         (client, client_labels): (&HalfEdge, SharedLabels),
         (server, server_labels): (&HalfEdge, SharedLabels),
         last: &HalfEdge,
     ) {
         let edge = Edge {
-            connection: connection(client, server),
+            connection,
             client: Some(client),
             server: Some(server),
             last,
@@ -420,7 +396,6 @@ impl Matcher<'_> {
             && self.rules.count_unpaired
             && pending.role() == Role::Server
             && !pending.is(Fact::Messaging)
-            && !pending.is_filtered()
         {
             // Some clients send one `traceparent` with all their requests.
             let position = self.shard.insert(pending, trace, Indexes::NONE);
@@ -517,6 +492,8 @@ impl Matcher<'_> {
         };
         if let Some(service) = client.labels.kept {
             client.called.first = service;
+            // A kept span is a producer, and so has the same connection with each consumer.
+            client.called.connection = connection(&half, &half);
             client.settle();
         } else if client.half.has_queue {
             self.complete_single(Connection::ToQueue, &client.half, &client.labels);
@@ -542,30 +519,18 @@ impl Matcher<'_> {
 
     #[inline]
     fn match_waiting_servers(&mut self, client: &mut NewClient, trace: Trace) {
-        let (mut may_have_more, mut is_rejected) = (true, false);
+        let mut may_have_more = true;
         while may_have_more
-            && let Some(found) = self.find_waiting_server(
-                &client.half,
-                trace,
-                Some(&client.labels),
-                &mut client.shares_id,
-            )
+            && let Some(found) =
+                self.find_waiting_server(&client.half, trace, &client.labels, &mut client.shares_id)
             && let Some(server) = self.take_server(found.position, trace)
         {
             may_have_more = found.may_have_more;
-            is_rejected |= server.labels.is_none();
             self.pair_with_server(client, server, trace);
-        }
-        // A filtered server discards the client only after the loop, because another server may still make an edge
-        // with it. A query counts whatever happens to the database's own span.
-        if is_rejected && !client.is_settled && !self.is_query(client.half.is_database) {
-            self.edges
-                .discard(&client.half, DiscardReason::ServiceGraphsFiltered);
-            client.settle();
         }
     }
 
-    /// Completes the edge to a server span, unless that is filtered or its service was called already.
+    /// Completes the edge to a server span, unless its service was called already.
     #[inline]
     fn pair_with_server(&mut self, client: &mut NewClient, server: PendingSpan, trace: Trace) {
         let (callee, came_ms) = (server.half(), server.since_ms());
@@ -577,14 +542,16 @@ impl Matcher<'_> {
             self.edges.confirm_id_sharing(&client.labels);
             self.edges.confirm_id_sharing(&labels);
         }
-        let is_first = client.called.first == 0;
+        let is_first = is_first_callee(client.called.first, &labels);
         let sides = [(&client.half, &client.labels), (&callee, &labels)];
         let connection = connection(&client.half, &callee);
-        if self.is_query(client.half.is_database)
-            || !self.note_call(&mut client.called, trace, connection, sides)
-        {
+        let call = match self.is_query(client.half.is_database) {
+            true => None,
+            false => self.note_call(&mut client.called, trace, connection, sides),
+        };
+        let Some(connection) = call else {
             return self.edges.discard(&callee, DiscardReason::SameCall);
-        }
+        };
         if self.rules.count_unpaired {
             self.edges
                 .learn_pair((&client.half, &client.labels), (&callee, &labels), is_first);
@@ -600,7 +567,7 @@ impl Matcher<'_> {
             &client.half
         };
         let caller = (&client.half, SharedLabels::clone(&client.labels));
-        self.complete_pair(caller, (&callee, labels), last);
+        self.complete_pair(connection, caller, (&callee, labels), last);
         client.settle();
     }
 
@@ -641,26 +608,6 @@ impl Matcher<'_> {
         if let Some(position) = position.filter(|_| half.is_nested) {
             self.merge_nested_clients(position, trace);
         }
-    }
-
-    /// Adds a client span that a filter policy has rejected, and discards its server spans.
-    fn add_filtered_client(&mut self, half: &HalfEdge, trace: Trace) {
-        self.replace_client(half, trace);
-        self.edges
-            .discard(half, DiscardReason::ServiceGraphsFiltered);
-        let mut has_met = false;
-        while let Some(found) = self.find_waiting_server(half, trace, None, &mut false)
-            && let Some(server) = self.take_server(found.position, trace)
-        {
-            let reason = DiscardReason::ServiceGraphsFiltered;
-            self.edges.discard(&server.half(), reason);
-            has_met = true;
-        }
-        let client = PendingSpan::new(half, None, self.now_ms);
-        match has_met {
-            true => self.keep(client, trace, Indexes::CALLERS),
-            false => self.wait(client, trace, Indexes::CALLERS),
-        };
     }
 
     /// Removes the client span with the same id as a new one, which replaces it.
@@ -708,7 +655,7 @@ impl Matcher<'_> {
         &self,
         half: &HalfEdge,
         trace: Trace,
-        labels: Option<&SharedLabels>,
+        labels: &SharedLabels,
         shares_id: &mut bool,
     ) -> Option<WaitingServer> {
         let has_same_id = |server: &PendingSpan| server.span_id == half.span_id;
@@ -730,7 +677,7 @@ impl Matcher<'_> {
                 count += 1;
                 if has_same_id(server) {
                     same.get_or_insert(position);
-                } else if !share_ids(labels, server.labels.as_ref()) {
+                } else if !share_ids(Some(labels), server.labels.as_ref()) {
                     first.get_or_insert(position);
                 }
             }
@@ -754,19 +701,19 @@ impl Matcher<'_> {
         trace: Trace,
         connection: Connection,
         sides: [Side<'_>; 2],
-    ) -> bool {
-        let Some(mut called) = self.shard.get(position).map(CalledServices::of) else {
-            return false;
-        };
-        let is_new = self.note_call(&mut called, trace, connection, sides);
+    ) -> Option<Connection> {
+        let mut called = self.shard.get(position).map(CalledServices::of)?;
+        let call = self.note_call(&mut called, trace, connection, sides);
         if let Some(caller) = self.shard.get_mut(position) {
             called.store_in(caller);
         }
-        is_new
+        call
     }
 
-    /// Records that a span calls a service, and returns whether that is new. If not, the callee's span is another
-    /// attempt of the same call, and adds only its failure.
+    /// Records that a span calls a service, and returns the connection of the edge to complete. With `None`, the callee's
+    /// span is another attempt of a call that has counted, and adds only its failure.
+    ///
+    /// The first span of a call gives the connection even if it is filtered, so that a filter moves no call to another edge.
     #[inline]
     fn note_call(
         &mut self,
@@ -774,7 +721,7 @@ impl Matcher<'_> {
         trace: Trace,
         connection: Connection,
         [(caller, caller_labels), (callee, labels)]: [Side<'_>; 2],
-    ) -> bool {
+    ) -> Option<Connection> {
         let observed = self.rules.observed;
         let edge = |connection| Edge {
             connection,
@@ -782,11 +729,19 @@ impl Matcher<'_> {
             server: Some(callee),
             last: callee,
         };
-        let is_failed = |connection| edge(connection).is_failed(observed);
+        let is_failed = |connection| !callee.is_filtered && edge(connection).is_failed(observed);
         if called.first == 0 && caller.role != Role::Server {
-            (called.first, called.connection) = (labels.service, connection);
-            called.has_succeeded = !is_failed(connection);
-            return true;
+            (called.first, called.connection) = (uncounted(labels), connection);
+        }
+        if caller.is_filtered {
+            return Some(connection);
+        }
+        if called.first == uncounted(labels) {
+            if !callee.is_filtered {
+                (called.first, called.has_succeeded) =
+                    (labels.service, !is_failed(called.connection));
+            }
+            return Some(called.connection);
         }
         let is_record = |span: &PendingSpan| {
             span.phase() == Phase::CallRecord && span.service() == labels.service
@@ -798,12 +753,24 @@ impl Matcher<'_> {
         } else if called.has_others
             && let Some(position) = self.shard.find_callee(trace, caller.span_id, is_record)
         {
-            let counted = self.shard.get(position).map(PendingSpan::connection);
-            counted.filter(|counted| is_failed(*counted) && self.take_success(position))
+            let record = self.shard.get_mut(position)?;
+            let connection = record.connection();
+            if record.has(Mark::UNCOUNTED) {
+                record.set(Mark::UNCOUNTED, callee.is_filtered);
+                record.set(Mark::Succeeded, !is_failed(connection));
+                return Some(connection);
+            }
+            (is_failed(connection) && self.take_success(position)).then_some(connection)
         } else {
             called.has_others = true;
-            self.add_call_record(caller, trace, labels, connection, !is_failed(connection));
-            return true;
+            self.add_call_record(
+                caller,
+                trace,
+                (callee, labels),
+                connection,
+                !is_failed(connection),
+            );
+            return Some(connection);
         };
         if let Some(connection) = failed {
             let labels = EdgeLabels::new(
@@ -813,7 +780,8 @@ impl Matcher<'_> {
             );
             self.edges.add_failure(edge(connection), labels, self.rules);
         }
-        false
+        // A filtered span need not wait for a repetition of its call. Its edge is dropped.
+        callee.is_filtered.then_some(connection)
     }
 
     /// Returns whether the call of the span at a position has no failure yet, and notes that it now gets one.
@@ -843,7 +811,7 @@ impl Matcher<'_> {
         &mut self,
         caller: &HalfEdge,
         trace: Trace,
-        labels: &SharedLabels,
+        (callee, labels): Side<'_>,
         connection: Connection,
         has_succeeded: bool,
     ) {
@@ -857,6 +825,7 @@ impl Matcher<'_> {
         let mut record = PendingSpan::new(&record, Some(SharedLabels::clone(labels)), self.now_ms);
         record.advance(Transition::RecordCall);
         record.set(Mark::Succeeded, has_succeeded);
+        record.set(Mark::UNCOUNTED, callee.is_filtered);
         record.set_connection(connection);
         self.keep(record, trace, Indexes::CALLEES);
     }
@@ -894,6 +863,7 @@ impl Matcher<'_> {
         self.edges.confirm_id_sharing(labels);
         self.edges.confirm_id_sharing(&server_labels);
         self.complete_pair(
+            connection(client, &half),
             (client, SharedLabels::clone(labels)),
             (&half, server_labels),
             client,
@@ -1071,7 +1041,9 @@ impl Matcher<'_> {
             Rank::Query => below == Some(Rank::Query),
         };
         // An ORM's span that came first has counted, although its queries should. It stands for one of them.
-        let has_counted = |orm: &u32| self.shard.get(*orm).is_some_and(|it| it.phase().is_alone());
+        let has_counted = |orm: &u32| {
+            (self.shard.get(*orm)).is_some_and(|it| it.phase().is_alone() && !it.is_filtered())
+        };
         let counted_orm = above
             .query
             .filter(|orm| rank == Rank::Query && !gives_way && has_counted(orm));
@@ -1282,20 +1254,14 @@ impl Matcher<'_> {
             return;
         };
         let half = server.half();
-        match server.labels {
-            Some(labels) => {
-                self.edges.question_id_sharing(&labels);
-                self.match_server(client, half, trace, labels);
-            }
-            None => {
-                let reason = DiscardReason::ServiceGraphsFiltered;
-                self.edges.discard(&half, reason);
-            }
+        if let Some(labels) = server.labels.expected() {
+            self.edges.question_id_sharing(&labels);
+            self.match_server(client, half, trace, labels);
         }
     }
 
     fn end(&mut self, pending: PendingSpan) {
-        if pending.is_filtered() || !pending.phase().is_open() {
+        if !pending.phase().is_open() {
             return;
         }
         let half = pending.half();
@@ -1464,7 +1430,7 @@ impl Matcher<'_> {
         };
         let is_decided = caller.role() == Role::Client
             && (caller.phase().is_alone() || self.is_query(caller.is(Fact::Database)));
-        let is_first = caller.role() != Role::Client || caller.called() == 0;
+        let is_first = caller.role() != Role::Client || is_first_callee(caller.called(), &labels);
         let (mut caller, mut callee) = (caller.half(), callee.half());
         // A client span is counted with the call that it makes, and a server span with the call
         // that it receives.
@@ -1482,9 +1448,12 @@ impl Matcher<'_> {
             false => Connection::Direct,
         };
         let sides = [(&caller, &client_labels), (&callee, &labels)];
-        if is_decided || is_once && !self.record_call(client, trace, connection, sides) {
-            self.edges.discard(&callee, DiscardReason::SameCall);
-        } else {
+        let call = match (is_decided, is_once) {
+            (true, _) => None,
+            (false, true) => self.record_call(client, trace, connection, sides),
+            (false, false) => Some(connection),
+        };
+        if let Some(connection) = call {
             if self.rules.count_unpaired {
                 self.edges
                     .learn_pair((&caller, &client_labels), (&callee, &labels), is_first);
@@ -1503,6 +1472,8 @@ impl Matcher<'_> {
             if caller.is_nested {
                 self.merge_nested_clients(client, trace);
             }
+        } else {
+            self.edges.discard(&callee, DiscardReason::SameCall);
         }
         if settles_callee {
             self.shard.advance(server, Transition::Settle);
@@ -1522,7 +1493,7 @@ impl Matcher<'_> {
             return false;
         };
         let is_producer = span.role() == Role::Client && span.is(Fact::Messaging);
-        if is_producer && !span.phase().is_open() && !span.is_filtered() {
+        if is_producer && !span.phase().is_open() {
             // Its first or a further consumer may be slow.
             let keep = match span.called() {
                 0 if !span.has_queue() => return false,
@@ -1532,7 +1503,7 @@ impl Matcher<'_> {
             self.shard.keep_late(position, trace, keep);
             return true;
         }
-        if span.is_filtered() || span.phase() != Phase::Waiting {
+        if span.phase() != Phase::Waiting {
             return false;
         }
         if span.is(Fact::Messaging)
@@ -1574,6 +1545,10 @@ impl Matcher<'_> {
             let node = self.rules.unknown_node.clone()?;
             (Connection::VirtualServer, Some(node))
         } else if name == labels.get(PEER) {
+            (Connection::VirtualServer, None)
+        } else if span.is_filtered() {
+            // Excluded calls must not take the places of external nodes. Nested spans need their labels to find each other.
+            is_beyond_limit = !span.has(Mark::Nested);
             (Connection::VirtualServer, None)
         } else {
             let (nodes, bound) = (&mut known.external_nodes, self.rules.external_nodes);
@@ -1759,6 +1734,7 @@ impl Matcher<'_> {
         self.shard.find_callee(trace, span.parent_span_id, |other| {
             other.is_counted_server()
                 && other.service() == span.service()
+                && other.is_filtered() == span.is_filtered()
                 && other.is(Fact::Messaging) == span.is(Fact::Messaging)
         })
     }
@@ -1768,6 +1744,17 @@ impl Matcher<'_> {
 fn share_ids(client: Option<&SharedLabels>, server: Option<&SharedLabels>) -> bool {
     let shares_ids = |labels: Option<&SharedLabels>| labels.is_some_and(|l| l.shares_ids());
     shares_ids(server) && shares_ids(client)
+}
+
+/// Returns the number that stands for a called service while filters keep the call from counting. Like a service's hash, it is never 0.
+fn uncounted(labels: &SharedLabels) -> u32 {
+    labels.service ^ 2
+}
+
+/// Returns whether a span has called no other service before the one with these labels.
+#[inline]
+fn is_first_callee(called: u32, labels: &SharedLabels) -> bool {
+    called == 0 || called == labels.service || called == uncounted(labels)
 }
 
 fn is_client(known: &PendingSpan) -> bool {

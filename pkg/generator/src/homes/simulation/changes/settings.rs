@@ -30,7 +30,7 @@ const FREQUENT: usize = 15;
 const VARIED: &[(&str, &str)] = &[
     (
         "processors",
-        r#"[[], ["span-metrics"], ["span-metrics-count", "host-info"], ["span-metrics-latency", "service-graphs"], ["span-metrics", "service-graphs", "problems"]]"#,
+        r#"[[], ["span-metrics"], ["span-metrics-count", "host-info"], ["span-metrics-latency", "service-graphs"], ["span-metrics", "service-graphs", "problems"], ["span-metrics", "service-graphs", "requests"]]"#,
     ),
     ("generate_native_histograms", r#"["native", "both"]"#),
     ("max_active_series", "[60, 200, 900]"),
@@ -64,6 +64,7 @@ const VARIED: &[(&str, &str)] = &[
     ("native_histogram_max_bucket_number", "[0, 1]"),
     ("native_histogram_min_reset_duration", r#"["1h"]"#),
     ("span_name_sanitization", r#"["enabled", "dry_run"]"#),
+    ("separate_environments", "[true]"),
     ("stale_on_shutdown", "[true]"),
     ("disable_collection", "[true]"),
     ("remote_write", "[[]]"),
@@ -132,6 +133,29 @@ const VARIED: &[(&str, &str)] = &[
     ),
     ("graphs.span_multiplier_key", r#"["ratio"]"#),
     ("graphs.span_name_labels", r#"[["server"]]"#),
+    ("processor.requests.dimensions", r#"[["cluster"]]"#),
+    (
+        "processor.requests.dimension_defaults",
+        r#"[{"cluster": "prod"}]"#,
+    ),
+    (
+        "processor.requests.dimension_mappings",
+        r#"[[{"name": "site", "source_labels": ["cluster"]}]]"#,
+    ),
+    (
+        "processor.requests.enable_tracestate_span_multiplier",
+        "[true]",
+    ),
+    (
+        "processor.requests.filter_policies",
+        r#"[[{"exclude": {"match_type": "strict", "attributes": [{"key": "status", "value": "STATUS_CODE_ERROR"}]}}]]"#,
+    ),
+    ("processor.requests.histogram_buckets", "[[0.004, 0.128]]"),
+    (
+        "processor.requests.relabel_configs",
+        r#"[[{"action": "labeldrop", "regex": "endpoint"}]]"#,
+    ),
+    ("processor.requests.span_multiplier_key", r#"["ratio"]"#),
 ];
 
 /// Settings that have no effect on how a series begins, ends or is named. A block stands for all its settings.
@@ -143,6 +167,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     // They concern exemplars, recent spans and requests.
     "trace_id_label_name",
     "spans.max_exemplars_per_series",
+    "processor.requests.max_exemplars_per_series",
     "processor.local_blocks",
     "remote_write_headers",
     // `collection_interval` replaces it.
