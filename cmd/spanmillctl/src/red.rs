@@ -25,7 +25,7 @@ pub(crate) struct Args {
     #[arg(conflicts_with = "interval")]
     service: Option<String>,
 
-    /// Only this environment, of a tenant that separates them
+    /// Only this environment, of a tenant that separates them. Cannot be used with --interval
     #[arg(long, value_name = "NAME", conflicts_with = "interval")]
     environment: Option<String>,
 
@@ -50,7 +50,7 @@ pub(crate) struct Args {
 pub(crate) enum Kinds {
     /// The spans by which work enters a service: outermost SERVER and CONSUMER spans, and roots of jobs
     Served,
-    /// Every span. Without SERVICE, this scrapes the series of one node twice
+    /// Every span, with the processor span-metrics. Without SERVICE, this scrapes the series of one node twice
     All,
 }
 
@@ -137,7 +137,15 @@ async fn services(client: &ApiClient, args: &Args) -> anyhow::Result<(Response, 
             || response.services.iter().all(|of| is_idle(&of.requests));
         // The first verdict lists the environments.
         let is_listed = environment.is_empty() || !response.verdict.environments.is_empty();
-        if !response.services.is_empty() && has_rates && is_listed || !waiting.pause().await {
+        // Once others are listed, an unknown environment fails at once, as an unknown service does.
+        let is_unknown =
+            !environment.is_empty() && response.verdict.unknown_environment(environment).is_some();
+        let is_final = if response.services.is_empty() {
+            is_unknown
+        } else {
+            has_rates
+        };
+        if is_final && is_listed || !waiting.pause().await {
             return Ok((body, response));
         }
     }

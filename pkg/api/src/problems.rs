@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::environments::{listed, shortened};
 use crate::tenants::MissingNode;
 
 /// `/api/v1/problems`: the services where problems start.
@@ -110,7 +111,7 @@ impl Verdict {
             true => "Set metrics_generator.separate_environments to true for this tenant.",
             false => "There are too many to separate. Give short-lived ones a common name.",
         };
-        let names = self.mixed_environments.join(", ");
+        let names = listed(&self.mixed_environments);
         (!names.is_empty()).then(|| format!("Environments are judged together, so one can hide the outage of another: {names}. {advice}"))
     }
 
@@ -120,10 +121,11 @@ impl Verdict {
             true => {
                 "That needs recent spans of it, and the setting separate_environments.".to_owned()
             }
-            false => format!("Choose one of: {}.", self.environments.join(", ")),
+            false => format!("Choose one of: {}.", listed(&self.environments)),
         };
         let is_unknown =
             self.state != State::Unavailable && self.environments.iter().all(|it| it != name);
+        let name = shortened(name);
         is_unknown.then(|| format!("There is no verdict on the environment \"{name}\". {advice}"))
     }
 

@@ -230,7 +230,7 @@ impl Frame {
                     span.tenant { "Tenant " a href=(Link::to("/choose-tenant")) { bdi { (tenant) } } }
                 }
                 @if let Some(name) = self.environment.as_ref().filter(|_| is_selective) {
-                    span.tenant { "Environment " a href=(self.link("/")) { bdi { (name) } } }
+                    span.tenant { "Environment " a href=(self.link("/")) { bdi { (api::environments::shortened(name)) } } }
                 }
                 @if let Some(name) = &self.signed_in_as {
                     form method="post" action="/logout" {

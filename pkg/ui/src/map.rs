@@ -57,9 +57,11 @@ pub fn page(frame: &Frame, response: &ServicesResponse, options: &MapOptions) ->
         Part::Neighbors(focus) => Some(focus),
         _ => None,
     };
-    let link = |service: &str| match graph.find(service).map(|node| &graph.nodes[node]) {
-        Some(node) => Link::to(&format!("#{}", node.id)),
-        None => frame.link("/").with("focus", service),
+    let link = |environment: Option<&str>, service: &str| match graph.find(service) {
+        Some(node) if environment == frame.environment.as_deref() => {
+            Link::to(&format!("#{}", graph.nodes[node].id))
+        }
+        _ => frame.link_in(environment, "/").with("focus", service),
     };
     let content = html! {
         div.map-head {

@@ -61,7 +61,9 @@ fn nothing(frame: &Frame, response: &ServicesResponse) -> Markup {
 
 /// Renders the number of services, and the verdict.
 fn summary(frame: &Frame, response: &ServicesResponse) -> Markup {
-    let link = |service: &str| frame.link("/service").with("name", service);
+    let link = |environment: Option<&str>, service: &str| {
+        frame.link_in(environment, "/service").with("name", service)
+    };
     html! {
         p.summary {
             span data-count="services" { (counted(response.services.len() as u64, "service")) }
@@ -184,6 +186,7 @@ mod tests {
         };
         response.verdict.problems.push(api::problems::Problem {
             service: "<script>".to_owned(),
+            environment: Some("staging".to_owned()),
             ..Default::default()
         });
         let page = page(&Frame::default(), &response, "errors");
@@ -191,11 +194,11 @@ mod tests {
         let failing = page.split("Failing: ").nth(1).unwrap();
         let failing = failing.split("</p>").next().unwrap();
         assert!(
-            failing.contains("&lt;script&gt;</bdi></a> since "),
+            failing.contains("&lt;script&gt;</bdi></a> in "),
             "{failing}"
         );
         assert!(
-            failing.contains("/service?name=") && !failing.contains("cart"),
+            failing.contains("/service?environment=staging&amp;name=") && !failing.contains("cart"),
             "{failing}"
         );
         assert!(

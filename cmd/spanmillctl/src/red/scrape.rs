@@ -102,6 +102,11 @@ impl Scrape {
         Ok(scrape)
     }
 
+    /// Returns whether it was read from request metrics. Only those have a counter of failures.
+    pub(super) fn has_only_requests(&self) -> bool {
+        self.0.keys().any(|key| key.counter == Counter::Failures)
+    }
+
     /// Returns whether the scrape has no span metrics.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()

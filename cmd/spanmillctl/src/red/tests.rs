@@ -143,3 +143,26 @@ async fn series_are_scraped_twice_on_request_and_from_older_servers() {
         );
     }
 }
+
+#[tokio::test]
+async fn unknown_environment_fails_as_soon_as_others_are_listed() {
+    let mut response = ServicesResponse::default();
+    response.verdict.state = api::problems::State::Idle;
+    let starting = serde_json::to_string(&response).unwrap();
+    response.verdict.environments.push("prod".to_owned());
+    let listed = serde_json::to_string(&response).unwrap();
+    let (url, _) = server(vec![("200 OK", starting), ("200 OK", listed)]);
+    let error = red(&url, "--environment nope").await.unwrap_err();
+    assert!(error.to_string().contains("one of: prod."), "{error}");
+}
+
+#[tokio::test]
+async fn all_kinds_without_span_metrics_say_that_only_requests_count() {
+    let series = "traces_requests_total 5\ntraces_requests_failed_total 0\n";
+    for (kinds, has_caveat) in [("all", true), ("served", false)] {
+        let (url, _) = server(vec![("200 OK", series.to_owned()); 2]);
+        let line = format!("--interval 10ms --kinds {kinds}");
+        let text = red(&url, &line).await.unwrap();
+        assert_eq!(text.contains("only requests"), has_caveat, "{text}");
+    }
+}

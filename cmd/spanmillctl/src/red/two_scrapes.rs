@@ -24,9 +24,14 @@ pub(super) async fn run(client: &ApiClient, args: &Args) -> anyhow::Result<Strin
     if second.is_empty() {
         return Ok(nothing(&client.server()));
     }
+    let caveat = if args.kinds == Kinds::All && second.has_only_requests() {
+        "(only requests are counted: --kinds all needs the processor span-metrics)\n"
+    } else {
+        ""
+    };
     let between = Services::between(&first, &second);
     if !first.is_empty() && !between.is_idle() {
-        return Ok(service_tables::rates(&between, elapsed));
+        return Ok(service_tables::rates(&between, elapsed) + caveat);
     }
     let note = if first.is_empty() {
         "the first series have only just appeared".to_owned()
@@ -35,7 +40,7 @@ pub(super) async fn run(client: &ApiClient, args: &Args) -> anyhow::Result<Strin
         format!("no requests in the last {interval}")
     };
     let totals = Services::between(&Scrape::default(), &second);
-    Ok(service_tables::totals(&totals, &note))
+    Ok(service_tables::totals(&totals, &note) + caveat)
 }
 
 /// Scrapes until there are series or `--wait` is over.

@@ -25,7 +25,7 @@ pub struct SeenEnvironments {
 
 impl SeenEnvironments {
     /// Notes the environments of a push. For most pushes, the iterator is not run.
-    pub fn sample<'a>(&self, names: impl Iterator<Item = &'a str>, now_ms: i64) {
+    pub fn sample(&self, names: impl Iterator<Item = impl AsRef<str>>, now_ms: i64) {
         if self.sampled.load(Relaxed) >= SAMPLED_PUSHES {
             return;
         }
@@ -33,6 +33,7 @@ impl SeenEnvironments {
             self.expire(now_ms);
         }
         for name in names {
+            let name: &str = name.as_ref();
             let name = name.split_at(name.floor_char_boundary(MAX_NAME_BYTES)).0;
             let mut known = self.last_seen_ms.lock();
             if let Some(seen_ms) = known.get_mut(name) {

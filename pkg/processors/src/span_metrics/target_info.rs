@@ -163,7 +163,7 @@ impl TargetInfo {
         if let Some(label) = self.environment_label
             && let Some(name) = environment_of(resource_spans)
         {
-            writer.text(label, name);
+            writer.text(label, &name);
         }
         writer.job(identity.namespace, identity.name)?;
         if self.has_instance {

@@ -13,21 +13,25 @@ use crate::links::{self, Link};
 /// The number of problems, and of affected services of each, that the line names.
 const MAX_NAMED: usize = 4;
 
-/// Renders the state or the current problems, and the notices. `link` returns the target of a service's name.
+/// Renders the state or the current problems, and the notices. `link` returns the target of a service's name,
+/// given the environment of its problem.
 pub(crate) fn line(
     frame: &Frame,
     response: &ServicesResponse,
-    link: impl Fn(&str) -> Link,
+    link: impl Fn(Option<&str>, &str) -> Link,
 ) -> Markup {
     let verdict = &response.verdict;
     let origin = |problem: &Problem| {
         html! {
             @if problem.service.is_empty() { (name("")) }
-            @else { a href=(link(node_of(problem, response))) { (name(&problem.service)) } }
+            @else { a href=(link(problem.environment.as_deref(), node_of(problem, response))) { (name(&problem.service)) } }
             (environment(frame, problem))
         }
     };
-    let named = |service: &str| html! { a href=(link(service)) { (name(service)) } };
+    let named = |problem: &Problem, service: &str| {
+        let target = link(problem.environment.as_deref(), service);
+        html! { a href=(target) { (name(service)) } }
+    };
     html! {
         @match verdict.state {
             State::Problems => {}
@@ -44,7 +48,7 @@ pub(crate) fn line(
                     " · " bdi { (problem.evidence) }
                     @for (place, service) in problem.affected.iter().take(MAX_NAMED).enumerate() {
                         @if place == 0 { " · affects " } @else { ", " }
-                        (named(service))
+                        (named(problem, service))
                     }
                     (more(problem.affected.len()))
                 }

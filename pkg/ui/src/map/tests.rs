@@ -108,6 +108,16 @@ fn only_the_service_where_a_slowdown_starts_is_highlighted() {
 }
 
 #[test]
+fn links_of_a_problem_lead_to_its_environment() {
+    let mut shop = shop();
+    add_problem(&mut shop, "checkout", ProblemKind::Down, &["frontend"]);
+    shop.verdict.problems[0].environment = Some("staging".to_owned());
+    let page = page_of(&shop);
+    assert!(page.contains("/?environment=staging&amp;focus=checkout"));
+    assert!(page.contains("/?environment=staging&amp;focus=frontend"));
+}
+
+#[test]
 fn slowdown_in_one_environment_does_not_cover_an_outage_in_another() {
     let mut shop = shop();
     shop.services[0].requests = requests(0.0, 0.0);

@@ -130,7 +130,7 @@ impl ServiceGraphs {
         let mut writer = LabelWriter::new(labels, limits);
         writer.value(SERVICE, values.in_resource(self.service_name))?;
         if let Some(name) = self.rules.labelling.environment.of(values) {
-            writer.text(ENVIRONMENT, name);
+            writer.text(ENVIRONMENT, &name);
         }
         for dimension in &self.rules.labelling.dimensions {
             writer.value(&dimension.label, values.dimension(dimension.key))?;
