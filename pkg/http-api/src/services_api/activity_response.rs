@@ -27,7 +27,8 @@ const REJECTION_NOTICE_MS: i64 = 5 * 60_000;
 /// The PromQL comments before queries whose series do not count requests as the charts do.
 const KIND_REMARK: &str = "# Can differ from the chart: span metrics cannot tell a request from a nested span of the same name and kind.\n";
 const STATUS_REMARK: &str = "# Can differ from the chart: series go by the span status, which can be set for a 404 or missing for a 5xx.\n";
-const REMEDY: &str = "# For series that match the chart, switch on the processor \"requests\".\n";
+const REMEDY: &str =
+    "# For series that match the chart, switch on request metrics (\"requests\").\n";
 
 /// Returns all services and the requests between them.
 pub(super) fn services(

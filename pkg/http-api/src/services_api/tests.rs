@@ -153,7 +153,7 @@ fn queries_select_requests_and_say_how_span_metrics_differ() {
     for (query, cause) in shop.queries.iter().zip(["nested", "404", "nested"]) {
         let (comment, _) = query.promql.rsplit_once('\n').unwrap();
         assert!(comment.lines().all(|line| line.starts_with("# ")));
-        assert!(comment.contains(cause) && comment.contains("processor \"requests\""));
+        assert!(comment.contains(cause) && comment.contains("request metrics"));
     }
 }
 
