@@ -171,6 +171,7 @@ fn failed_query_metric_is_in_the_details_and_the_list() {
     assert!(tenant_tables::one(&tenant).contains("loses metrics     Too slow."));
     let response = TenantsResponse {
         tenants: vec![tenant],
+        total: 1,
         ..TenantsResponse::default()
     };
     assert!(tenant_tables::list(&response).contains("acme loses metrics: Too slow."));
