@@ -385,14 +385,7 @@ impl Node {
     ///
     /// If it has ended.
     pub fn cpu(&self) -> anyhow::Result<Duration> {
-        let process = self.process.as_ref().context("no process")?;
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", process.id()?))?;
-        // The name in parentheses can contain spaces. The 12th and 13th values after it are user and
-        // system time in ticks of 10 ms: https://man7.org/linux/man-pages/man5/proc_pid_stat.5.html
-        let (_, numbers) = stat.rsplit_once(')').context("no name")?;
-        let ticks = numbers.split_whitespace().skip(11).take(2);
-        let ticks: Result<Vec<u64>, _> = ticks.map(str::parse).collect();
-        Ok(Duration::from_millis(ticks?.iter().sum::<u64>() * 10))
+        self.process.as_ref().context("no process")?.cpu()
     }
 
     /// Returns the number of threads.

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use tokio::process::{Child, Command};
@@ -101,6 +102,21 @@ impl Process {
     pub fn id(&self) -> anyhow::Result<u32> {
         let id = self.child.id();
         id.with_context(|| format!("{} has ended", self.name))
+    }
+
+    /// Returns the CPU time that the process has used.
+    ///
+    /// # Errors
+    ///
+    /// If the process has ended.
+    pub fn cpu(&self) -> anyhow::Result<Duration> {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.id()?))?;
+        // The name in parentheses can contain spaces. The 12th and 13th values after it are user and
+        // system time in ticks of 10 ms: https://man7.org/linux/man-pages/man5/proc_pid_stat.5.html
+        let (_, numbers) = stat.rsplit_once(')').context("no name")?;
+        let ticks = numbers.split_whitespace().skip(11).take(2);
+        let ticks: Result<Vec<u64>, _> = ticks.map(str::parse).collect();
+        Ok(Duration::from_millis(ticks?.iter().sum::<u64>() * 10))
     }
 
     /// Sends a signal by its name, such as `TERM`, and waits as [`send_signal`] does.

@@ -138,6 +138,15 @@ impl Spanmill {
         self.process.id()
     }
 
+    /// Returns the CPU time that the process has used.
+    ///
+    /// # Errors
+    ///
+    /// If the process has ended.
+    pub fn cpu(&self) -> anyhow::Result<std::time::Duration> {
+        self.process.cpu()
+    }
+
     /// Returns the current resident memory in bytes.
     ///
     /// # Errors

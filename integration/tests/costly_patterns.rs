@@ -24,10 +24,14 @@ fn long_name() -> String {
 }
 
 async fn start(processor: Value) -> anyhow::Result<Spanmill> {
+    start_with_timeout(processor, "3s").await
+}
+
+async fn start_with_timeout(processor: Value, timeout: &str) -> anyhow::Result<Spanmill> {
     let generator = json!({"processors": ["span-metrics", "local-blocks"], "processor": processor});
     let config = json!({
         "multitenancy_enabled": true,
-        "query_frontend": {"api_timeout": "3s"},
+        "query_frontend": {"api_timeout": timeout},
         "overrides": {"defaults": {"metrics_generator": generator}, "user_configurable_overrides": {"enabled": true}},
     });
     Spanmill::builder()
@@ -81,23 +85,27 @@ async fn wait_for(
 
 #[tokio::test]
 async fn search_with_costly_patterns_fails_with_the_name_of_its_limit() -> anyhow::Result<()> {
-    let spanmill = start(json!({})).await?;
-    push(&spanmill, "costly", &["shop"], &long_name()).await?;
     let large = format!("{{ {} }}", [r"name =~ `\pL{40}`"; 20].join(" || "));
     let folded = format!(
         "{{ resource.service.name =~ `(?i)SHOP{}` }}",
         r"[\s\S]?".repeat(300)
     );
-    for (query, status, text) in [
-        (&*large, 400, "size limit of regular expressions"),
-        (&*folded, 200, "shop"),
-        (SLOW_QUERY, 422, "api_timeout"),
+    // On a busy machine, a cheap search can take seconds, too. Only its CPU time shows that it is cheap.
+    for (query, timeout, status, text) in [
+        (&*large, "2m", 400, "size limit of regular expressions"),
+        (&*folded, "2m", 200, "shop"),
+        (SLOW_QUERY, "1s", 422, "api_timeout"),
     ] {
+        let spanmill = start_with_timeout(json!({}), timeout).await?;
+        push(&spanmill, "costly", &["shop"], &long_name()).await?;
         let url = Url::parse_with_params(&spanmill.api("/api/search"), [("q", query)])?;
-        // On a busy machine, a cheap search can time out, too.
+        let before = spanmill.cpu()?;
         eventually(text, || expect(client().get(url.clone()), status, text)).await?;
+        let used = spanmill.cpu()?.saturating_sub(before);
+        ensure!(used < Duration::from_secs(3), "{text}: {used:?} of CPU");
+        spanmill.stop().await?;
     }
-    spanmill.stop().await.map(drop)
+    Ok(())
 }
 
 #[tokio::test]
