@@ -120,9 +120,17 @@ impl SpanFilter {
         values: Values<'_, '_>,
         memo: &mut FilterMemo,
     ) -> bool {
-        if self.policies.is_empty() {
-            return true;
-        }
+        self.policies.is_empty() || self.passes_policies(span, values, memo)
+    }
+
+    /// It is a separate function, so that tenants without filters need no call.
+    #[inline(never)]
+    fn passes_policies(
+        &self,
+        span: &Span<'_>,
+        values: Values<'_, '_>,
+        memo: &mut FilterMemo,
+    ) -> bool {
         let mut all = |conditions: &Vec<Condition>| {
             conditions
                 .iter()

@@ -150,7 +150,8 @@ impl SpanMetrics {
     }
 
     /// Returns the update for a span: its lane key and values. `None` if a filter policy rejects it.
-    #[inline]
+    // With `requests` as a second caller, the compiler would make it a call for all tenants.
+    #[inline(always)]
     pub(crate) fn process(
         &self,
         span: &Span<'_>,

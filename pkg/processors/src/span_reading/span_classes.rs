@@ -54,7 +54,8 @@ impl SpanClassifier {
     }
 
     /// Classifies a span without regard to its ancestors.
-    #[inline]
+    // With `requests` as a second caller, the compiler would make it a call for all tenants.
+    #[inline(always)]
     pub(crate) fn classify(
         &self,
         span: &Span<'_>,
