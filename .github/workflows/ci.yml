@@ -52,4 +52,13 @@ jobs:
           # The checkout belongs to the runner's user, and the job runs as root.
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
 
+      # A checkout makes all sources look new, so only dependencies and fetched programs are reused. Without
+      # `restore-keys`, the output of earlier dependencies does not pile up.
+      - uses: actions/cache@v5
+        with:
+          key: ci-${{ runner.arch }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.toml', 'Cargo.lock', 'operations/tools/**') }}
+          path: |
+            /usr/local/cargo/registry
+            target
+
       - run: make ci
