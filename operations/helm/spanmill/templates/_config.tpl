@@ -132,7 +132,7 @@ remote_write_headers stays null: that may be all that keeps an inherited key fro
 {{- range list "registry" "registry_external_labels" "processor" -}}
   {{- $blocks = append $blocks (print "metrics_generator_" .) -}}
 {{- end -}}
-{{- range list "host_info" "local_blocks" "requests" "service_graphs" "span_metrics" "span_metrics_events" "span_metrics_dimension_defaults" "span_metrics_intrinsic_dimensions" -}}
+{{- range list "host_info" "local_blocks" "requests" "requests_dimension_defaults" "service_graphs" "span_metrics" "span_metrics_events" "span_metrics_dimension_defaults" "span_metrics_intrinsic_dimensions" -}}
   {{- $blocks = append $blocks (print "metrics_generator_processor_" .) -}}
 {{- end -}}
 {{- range $key, $value := $block -}}
