@@ -24,6 +24,7 @@ use crate::source_tree::{read, relative};
 const LEVELS: [&[&str]; 12] = [
     &[
         "pkg/api",
+        "pkg/consensus",
         "pkg/encoding",
         "integration/fixtures",
         "pkg/homes",
