@@ -12,6 +12,8 @@ mod network;
 mod node;
 mod raft_types;
 mod seats;
+#[cfg(test)]
+mod simulation;
 mod store;
 mod table;
 mod wire;

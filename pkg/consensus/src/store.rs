@@ -313,3 +313,6 @@ impl Contents {
         true
     }
 }
+
+#[cfg(test)]
+mod tests;
