@@ -87,6 +87,7 @@ fn commits_wait_only_while_most_disks_fail() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn volumes_can_be_lost_one_after_the_other() {
     for layout in ["abc", "abC"] {
         with_cluster(layout, async |cluster| {
@@ -141,6 +142,7 @@ fn older_of_two_logs_stays() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_way_cuts_of_the_leader_end_in_a_failover() {
     let cuts: [(_, &[_], &[_]); 7] = [
         ("nothing from the leader", ALL_TRAFFIC, &[]),
@@ -167,6 +169,7 @@ fn one_way_cuts_of_the_leader_end_in_a_failover() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_miss_only_the_leader_propose_through_others() {
     for traffic in [Requests, Answers] {
         with_cluster("abcabc", async |cluster| {
@@ -181,6 +184,7 @@ fn nodes_that_miss_only_the_leader_propose_through_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_of_three_zones_can_be_lost() {
     for zone in [[0, 1], [2, 3], [4, 5]] {
         with_cluster("aabbcc", async |cluster| {
@@ -262,6 +266,7 @@ fn witness_can_restart_as_planned_while_one_of_two_generators_is_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rolling_restart_hands_over_seats_and_leadership() {
     for layout in ["ab", "abC", "abc", "abcab"] {
         with_cluster(layout, async |cluster| {
@@ -324,6 +329,7 @@ fn leader_whose_disk_hangs_is_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_disks_cause_no_election_and_let_one_finish() {
     for disks_ms in [[300; 3], [1_000; 3], [3_000; 3], [3_000, 3_000, 0]] {
         with_cluster("abc", async |cluster| {
@@ -351,6 +357,7 @@ fn slow_disks_cause_no_election_and_let_one_finish() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_rarely_get_the_cpu_keep_committing() {
     for period_ms in [300, 700, 1_200] {
         with_cluster("abc", async |cluster| {

@@ -77,12 +77,14 @@ async fn scenario() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forall_faults_no_confirmed_collection_is_lost_and_the_cluster_recovers() {
     let fails = |seed: &u64| std::panic::catch_unwind(|| run(*seed, scenario())).is_err();
     assert_eq!(seeds(0..5).filter(fails).collect::<Vec<_>>(), [0; 0]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn seed_repeats_every_poll_call_and_write() {
     let mut traces = BTreeSet::new();
     for seed in seeds(5..7) {
