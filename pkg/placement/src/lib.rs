@@ -5,6 +5,7 @@
 //! [`Balancer`] adapts it to the load. This crate does no I/O: `ring` finds the members.
 
 mod balancer;
+mod log_report;
 mod member;
 mod node_report;
 mod placement;
@@ -16,6 +17,7 @@ pub mod tokens;
 mod zone;
 
 pub use balancer::{Balancer, MeasuredTenant};
+pub use log_report::{Agreement, LogReport};
 pub use member::{DEAD, Member, MemberState, Role};
 pub use node_report::{Assignment, Assignments, HomeChoice, NodeReport, TenantReport};
 pub use placement::{MemberIndex, Placement};

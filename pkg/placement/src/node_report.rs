@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::log_report::{Agreement, LogReport};
 use crate::member::{Member, MemberState};
 
 /// The share of a generator's memory from which a tenant is too large to fill the gaps between others.
@@ -43,6 +44,12 @@ pub struct NodeReport {
     /// The ids of all voters, if it is one of them. Those that have stopped cannot say so themselves.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub voters: Vec<String>,
+    /// The protocol that it follows; `None` for a node of 0.2.0, and before the first report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agreement: Option<Agreement>,
+    /// The status of its replica of the log.
+    #[serde(skip_serializing_if = "LogReport::is_empty")]
+    pub log: LogReport,
     /// Whether it has a Kafka receiver that reaches any broker. During a rollout, some distributors have none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reads_kafka: bool,
