@@ -353,3 +353,43 @@ tests:
           - exp_labels: {severity: critical, job: spanmill, instance: a}
             exp_annotations:
               summary: "a rejects the spans of 2 tenants, because no generator has memory for them."
+
+  - name: a log without a leader fires, but neither an election nor the old voting does
+    interval: 1m
+    input_series:
+      - {series: 'spanmill_log_in_use{job="spanmill", instance="a"}', values: "1x10"}
+      - {series: 'spanmill_log_is_leader{job="spanmill", instance="a"}', values: "1x4 0x5"}
+      - {series: 'spanmill_log_in_use{job="election", instance="a"}', values: "1x10"}
+      - {series: 'spanmill_log_is_leader{job="election", instance="a"}', values: "1x4 0x5"}
+      - {series: 'spanmill_log_is_leader{job="election", instance="b"}', values: "0x5 1x4"}
+      - {series: 'spanmill_log_in_use{job="old", instance="a"}', values: "0x10"}
+      - {series: 'spanmill_log_is_leader{job="old", instance="a"}', values: "0x10"}
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[10m]))'
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="SpanmillLogHasNoLeader", job="spanmill"}', value: 1}]
+
+  - name: a failed log and its lag fire, also across a change of the leader, but a restart and entries in flight do not
+    interval: 1m
+    input_series:
+      - {series: 'spanmill_generator_home_lacks_quorum{job="spanmill", instance="a"}', values: "0x10"}
+      - {series: 'spanmill_generator_home_lacks_quorum{job="spanmill", instance="b"}', values: "0x10"}
+      - {series: 'spanmill_log_failed{job="spanmill", instance="b"}', values: "0x9 1"}
+      - {series: 'spanmill_log_failed{job="spanmill", instance="c"}', values: "1x10"}
+      - {series: 'spanmill_log_lag_entries{job="spanmill", instance="a", voter="c"}', values: "0+10x7 stale"}
+      - {series: 'spanmill_log_lag_entries{job="spanmill", instance="b", voter="c"}', values: "_x8 80 90 100"}
+      - {series: 'spanmill_log_lag_entries{job="spanmill", instance="b", voter="busy"}', values: "8x10"}
+      - {series: 'spanmill_log_lag_entries{job="spanmill", instance="b", voter="restart"}', values: "0x8 500 900"}
+    alert_rule_test:
+      - alertname: SpanmillLogFailed
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: spanmill, instance: c}
+            exp_annotations:
+              summary: "c cannot read or write its Raft log, so it cannot vote."
+      - alertname: SpanmillVoterLags
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: spanmill, voter: c}
+            exp_annotations:
+              summary: "c is 100 entries behind the leader of the Raft log."

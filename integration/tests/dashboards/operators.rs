@@ -125,6 +125,8 @@ async fn check(prometheus: &Prometheus) -> anyhow::Result<()> {
         ("Nodes up", "A", 3.0),
         ("Nodes down", "A", 1.0),
         ("Generators needed", "A", 2.0),
+        // The distributor is the witness.
+        ("Leader and voters", "B", 3.0),
     ] {
         let found = by_labels(cluster.query(panel, id).await?);
         has_shares(&found, &[("", expected)])?;

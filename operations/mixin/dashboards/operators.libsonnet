@@ -127,6 +127,15 @@ function(config)
           { title: 'Spool', unit: 'bytes', expr: q.sum('remote_write_spool_bytes', 'instance') },
         ]) + g.height(8),
       ]],
+      ['Raft log', [
+        g.graph('Leader and voters', 'The leader, and the number of running voters. Samples wait while there is no leader, which needs most voters.', 'none', [
+          ['leader: {{instance}}', q.max('log_is_leader', 'instance') + ' > 0'],
+          ['voters', q.sum('log_is_voter')],
+        ]) + onlyInCluster,
+        g.graph('Lag of voters', 'Entries that each voter has not stored yet. If they keep rising, the voter is down or cut off, or its disk is slow.', 'short', [
+          ['{{voter}}', q.max('log_lag_entries', 'voter')],
+        ]) + g.whenEmpty('Only in a cluster whose log has a leader'),
+      ]],
     ]);
 
   local tenants =

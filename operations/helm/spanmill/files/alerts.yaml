@@ -264,6 +264,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} gets no answers from a majority of the voters, and writes no samples."
 
+      - alert: SpanmillLogHasNoLeader
+        expr: max by (job) (spanmill_log_is_leader) == 0 and max by (job) (spanmill_log_in_use) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster's Raft log has no leader, so the samples of all tenants wait."
+
+      - alert: SpanmillLogFailed
+        expr: spanmill_log_failed > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read or write its Raft log, so it cannot vote."
+
+      # A healthy voter is less than a second behind: a few entries for each generator.
+      - alert: SpanmillVoterLags
+        expr: |
+          max by (job, voter) (spanmill_log_lag_entries)
+            > on (job) group_left 5 * count by (job) (spanmill_generator_home_lacks_quorum)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.voter }} is {{ $value }} entries behind the leader of the Raft log."
+
       - alert: SpanmillTenantLacksCopy
         expr: increase(spanmill_generator_home_unconfirmed_collections_total[10m]) > 0
         for: 20m
