@@ -10,7 +10,7 @@ use spanmill_integration::certificate_authority::{CertificateAuthority, Identity
 use spanmill_integration::http::client;
 use tokio::process::Command;
 
-const PATHS: [&str; 27] = [
+const PATHS: [&str; 28] = [
     "/",
     "/ready",
     "/metrics",
@@ -31,6 +31,7 @@ const PATHS: [&str; 27] = [
     "/usage_metrics",
     "/ring",
     "/ring/forget",
+    "/ring/switch-to-log",
     "/memberlist",
     "/generator/prepare-downscale",
     "/generator/read-only",

@@ -1,5 +1,7 @@
 //! `spanmillctl ring`: lists the members of a cluster. `spanmillctl ring forget` removes a dead one.
 
+mod switch;
+
 use api::ring::{ForgetRequest, MemberSummary, RingResponse};
 use reqwest::Method;
 
@@ -11,8 +13,8 @@ use crate::text_table::{Table, or_dash, printable};
 ///
 /// HOMES is the number of tenants whose series the generator writes, SHARE their part of all
 /// tenants, LOAD the larger of its CPU use and memory use, HEARTBEAT the time
-/// since its last sign of life. Dead members are removed after ten minutes. The largest tenants
-/// follow, with their load in generators.
+/// since its last sign of life. Dead members are removed after ten minutes. The leader and the
+/// voters of the cluster's Raft log follow, and then the largest tenants, with their load in generators.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -26,6 +28,7 @@ pub(crate) struct Args {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Command {
     Forget(ForgetArgs),
+    SwitchToLog(switch::Args),
 }
 
 /// Removes a dead member from the cluster
@@ -39,13 +42,19 @@ struct ForgetArgs {
 
 /// Runs the command and returns the text to print.
 pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<String> {
-    let Some(Command::Forget(ForgetArgs { id })) = args.command.clone() else {
-        let response = client.send(&Request::operator("/ring?format=json")).await?;
-        return args.output.format(&response, text);
-    };
-    let request = Request::operator("/ring/forget").json(Method::POST, &ForgetRequest { id })?;
-    let text = |done: &ForgetRequest| format!("all nodes are removing {}\n", done.id);
-    args.output.format(&client.send(&request).await?, text)
+    match args.command.clone() {
+        None => {
+            let response = client.send(&Request::operator("/ring?format=json")).await?;
+            args.output.format(&response, text)
+        }
+        Some(Command::Forget(ForgetArgs { id })) => {
+            let request =
+                Request::operator("/ring/forget").json(Method::POST, &ForgetRequest { id })?;
+            let text = |done: &ForgetRequest| format!("all nodes are removing {}\n", done.id);
+            args.output.format(&client.send(&request).await?, text)
+        }
+        Some(Command::SwitchToLog(switch)) => switch::run(&switch, args.output, client).await,
+    }
 }
 
 fn text(response: &RingResponse) -> String {
@@ -70,9 +79,12 @@ fn text(response: &RingResponse) -> String {
         "({} live distributors, {} desired generators)\n",
         response.live_distributors, response.desired_generators
     ));
-    if !response.voters.is_empty() {
-        let voters = response.voters.join(", ");
-        text.push_str(&format!("voters: {}\n", printable(&voters)));
+    for (label, value) in response.consensus_facts() {
+        text.push_str(&format!(
+            "{}: {}\n",
+            label.to_lowercase(),
+            printable(&value)
+        ));
     }
     let id = response
         .cluster_id
@@ -126,6 +138,9 @@ mod tests {
                 member("g-2\n", "dead", 0, false),
             ],
             voters: vec!["g-1".to_owned(), "g-2\n".to_owned()],
+            agreement: api::ring::Agreement::Log,
+            leader: Some("g-1".to_owned()),
+            lag: [("g-1".to_owned(), 0), ("g-2\n".to_owned(), 41)].into(),
             large_tenants: vec![api::ring::LargeTenant {
                 tenant: "acme".to_owned(),
                 home: "g-1".to_owned(),
@@ -139,7 +154,9 @@ mod tests {
             g-1    generator  active  -     100.00 %  0.50      0.1 s  0.1.0    10.0.0.1:9095     12\n\
             g-2\\n  generator  dead    -       0.00 %  0.50      0.1 s  0.1.0    10.0.0.1:9095      0\n\
             (2 live distributors, 3 desired generators)\n\
+            leader: g-1\n\
             voters: g-1, g-2\\n\n\
+            lag in entries: 0 at g-1, 41 at g-2\\n\n\
             another node has the same instance_id as the queried node\n\
             g-2\\n has a different cluster_seed\n\n\
             TENANT  HOME  GENERATORS  LOAD\n\

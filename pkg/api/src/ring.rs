@@ -1,4 +1,6 @@
-//! The status of the cluster: the response of `/ring`, and the request of `/ring/forget`.
+//! The status of the cluster: the response of `/ring`, and the requests that change the cluster.
+
+use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,13 +26,37 @@ pub struct RingResponse {
     pub desired_generators: u64,
     /// All members that it knows, sorted by id, itself included.
     pub members: Vec<MemberSummary>,
-    /// The ids of the generators that vote, sorted, also of those that have stopped. Empty if no voter is alive, or
-    /// all live ones run version 0.1.0.
+    /// The protocol by which the generators agree on the homes of tenants.
+    #[serde(default)]
+    pub agreement: Agreement,
+    /// The id of the Raft log's leader; none during an election, without a majority, and under the old voting.
+    #[serde(default)]
+    pub leader: Option<String>,
+    /// The ids of the nodes that vote, sorted, also of those that have stopped. Empty if no voter is alive.
     #[serde(default)]
     pub voters: Vec<String>,
+    /// The number of the log's entries that each voter or learner has not stored yet. Empty without a leader.
+    #[serde(default)]
+    pub lag: BTreeMap<String, u64>,
     /// The tenants with the most load, largest first. Empty on a port that clients of tenants may use.
     #[serde(default)]
     pub large_tenants: Vec<LargeTenant>,
+}
+
+/// The protocol by which the generators agree on the homes of tenants.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Agreement {
+    /// The voting of 0.2.0, which an upgraded cluster keeps until `spanmillctl ring switch-to-log`.
+    OldVoting,
+    /// That switch has begun.
+    Switching,
+    /// The Raft log.
+    Log,
+    /// No generator reports its protocol.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// A tenant that uses at least half a percent of a generator.
@@ -85,4 +111,49 @@ pub struct MemberSummary {
 pub struct ForgetRequest {
     /// The id of the member to forget.
     pub id: String,
+}
+
+/// The body of `POST /ring/switch-to-log`. A misspelled `dry_run` must not start the switch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct SwitchRequest {
+    /// Whether to only check the cluster and report the progress.
+    pub dry_run: bool,
+}
+
+/// The progress of the switch to the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SwitchResponse {
+    /// Whether all live generators use the log, and it has a leader.
+    pub is_done: bool,
+    /// The ids of the live generators that do not use the log yet.
+    pub waiting_for: Vec<String>,
+    /// The problems that `/ring` lists. They can delay the switch.
+    pub problems: Vec<String>,
+}
+
+impl RingResponse {
+    /// Returns the protocol, the leader, the voters and their lag for people, each with its label.
+    pub fn consensus_facts(&self) -> Vec<(&'static str, String)> {
+        let mut facts = Vec::from_iter(match self.agreement {
+            Agreement::OldVoting => Some(("Agreement", "the voting of 0.2.0".to_owned())),
+            Agreement::Switching => Some(("Agreement", "switching to the Raft log".to_owned())),
+            Agreement::Log => Some((
+                "Leader",
+                self.leader.as_deref().unwrap_or("none").to_owned(),
+            )),
+            Agreement::Unknown => None,
+        });
+        if !self.voters.is_empty() {
+            facts.push(("Voters", self.voters.join(", ")));
+        }
+        if !self.lag.is_empty() {
+            let lags = self
+                .lag
+                .iter()
+                .map(|(id, entries)| format!("{entries} at {id}"));
+            facts.push(("Lag in entries", Vec::from_iter(lags).join(", ")));
+        }
+        facts
+    }
 }

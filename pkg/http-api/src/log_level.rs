@@ -257,6 +257,7 @@ fn targets_of(component: LogComponent) -> &'static [&'static str] {
         LogComponent::Generator => &["spanmill_generator", "spanmill_node::push_services"],
         LogComponent::Homes => &[
             "spanmill_homes",
+            "spanmill_consensus",
             "spanmill_generator::homes",
             "spanmill_node::cluster::home_calls",
         ],

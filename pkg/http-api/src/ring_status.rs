@@ -2,8 +2,10 @@
 //! and as JSON.
 
 mod problems;
+pub(crate) mod switch;
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use api::ring::{ForgetRequest, LargeTenant, MemberSummary, RingResponse};
 use axum::extract::{Query, State};
@@ -28,6 +30,9 @@ use crate::web_pages::html_page;
 
 /// The number of large tenants that are listed.
 const MAX_TENANTS: usize = 64;
+
+/// The ids and reports of all live nodes.
+type Reports = [(Arc<str>, NodeReport)];
 
 /// The query of the page.
 #[derive(Debug, Deserialize)]
@@ -63,7 +68,9 @@ pub(crate) fn route_table() -> RouteTable<(Ring, Option<Overrides>)> {
 
 /// Declares the routes that change the ring.
 pub(crate) fn admin_table() -> RouteTable<Ring> {
-    RouteTable::default().post("/ring/forget", Access::Admin, forget)
+    RouteTable::default()
+        .post("/ring/forget", Access::Admin, forget)
+        .post("/ring/switch-to-log", Access::Admin, switch::switch_to_log)
 }
 
 /// Declares the routes below `/api/v1`.
@@ -128,13 +135,9 @@ pub fn describe(ring: &Ring, overrides: Option<&Overrides>) -> RingResponse {
         let share = shares.get(id).copied().unwrap_or(0.0);
         member(status, share, homes.get(id).copied().unwrap_or(0))
     });
-    // A generator that is cut off does not learn that it has lost its seat.
-    let current = reports.iter().filter(|(_, it)| it.has_quorum == Some(true));
-    let mut voters: BTreeSet<_> = current.flat_map(|(_, it)| &it.voters).collect();
-    if voters.is_empty() {
-        voters.extend(reports.iter().flat_map(|(_, it)| &it.voters));
-    }
-    RingResponse {
+    let agreement = switch::agreement(&reports);
+    let leader = leader(&reports);
+    let mut response = RingResponse {
         id: ring.identity().id.to_string(),
         cluster_id: ring.cluster_id().map(|id| id.to_string()),
         problems: problems::describe(ring, &members),
@@ -143,11 +146,38 @@ pub fn describe(ring: &Ring, overrides: Option<&Overrides>) -> RingResponse {
         live_distributors: ring.live_distributors() as u64,
         desired_generators: ring.desired_generators(),
         members: summaries.collect(),
-        voters: voters.into_iter().cloned().collect(),
+        agreement,
+        leader: leader.map(|(id, _)| id.to_string()),
+        voters: voters(&reports),
+        lag: leader.map(|(_, it)| it.log.lag.clone()).unwrap_or_default(),
         large_tenants: overrides
             .map(|overrides| large_tenants(ring, overrides))
             .unwrap_or_default(),
-    }
+    };
+    let of_log = problems::of_log(&response);
+    response.problems.extend(of_log);
+    response
+}
+
+/// Returns the log's leader. Gossip can still have the report of its predecessor.
+fn leader(reports: &Reports) -> Option<&(Arc<str>, NodeReport)> {
+    let leaders = reports
+        .iter()
+        .filter(|(_, it)| it.log.leader_term.is_some());
+    leaders.max_by_key(|(_, it)| it.log.leader_term)
+}
+
+/// Returns the voters by the best source, because a node that is cut off does not learn that it has lost its seat.
+fn voters(reports: &Reports) -> Vec<String> {
+    let rank = |it: &NodeReport| (it.log.leader_term, it.has_quorum);
+    let sources = reports
+        .iter()
+        .map(|(_, it)| it)
+        .filter(|it| !it.voters.is_empty());
+    let best = sources.clone().map(rank).max();
+    let sources = sources.filter(|it| Some(rank(it)) == best);
+    let voters: BTreeSet<_> = sources.flat_map(|it| &it.voters).collect();
+    voters.into_iter().cloned().collect()
 }
 
 fn large_tenants(ring: &Ring, overrides: &Overrides) -> Vec<LargeTenant> {

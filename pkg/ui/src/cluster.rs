@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::ring::{LargeTenant, MemberSummary, RingResponse};
+use api::ring::{Agreement, LargeTenant, MemberSummary, RingResponse};
 use maud::{Markup, html};
 
 use crate::chart::bar;
@@ -43,14 +43,14 @@ fn content(response: &RingResponse) -> Markup {
             p.summary {
                 (states(&response.members)) ". " (counted(response.live_distributors, "distributor"))
                 " for clients. The load needs " (counted(response.desired_generators, "generator")) ". "
-                @if !response.voters.is_empty() { "Voters: " bdi { (response.voters.join(", ")) } ". " }
                 @if let Some(id) = &response.cluster_id { "The cluster id is " code { (id) } ". " }
                 a href="/ring?format=json" { "JSON" }
             }
+            p { @for (label, value) in response.consensus_facts() { (label) ": " bdi { (value) } ". " } }
             (members(response))
             (large_tenants(&response.large_tenants))
         }
-        (commands(&response.members))
+        (commands(response))
     }
 }
 
@@ -183,8 +183,9 @@ fn words(state: &str) -> String {
     state.replace('_', " ")
 }
 
-fn commands(members: &[MemberSummary]) -> Markup {
-    let dead: Vec<_> = members
+fn commands(response: &RingResponse) -> Markup {
+    let dead: Vec<_> = response
+        .members
         .iter()
         .filter(|member| member.state == "dead")
         .collect();
@@ -205,6 +206,11 @@ fn commands(members: &[MemberSummary]) -> Markup {
                 (copied("read-only", "spanmillctl read-only\n"))
                 p.dim { "Its tenants move to other generators. " code { "spanmillctl read-only --cancel" } " ends it." }
             }
+            @if response.agreement == Agreement::OldVoting { section {
+                h3 { "Finish the upgrade" }
+                (copied("switch", "spanmillctl ring switch-to-log\n"))
+                p.dim { "This checks the cluster. With " code { "--yes" } " it switches to the Raft log, and ends the way back to 0.2.0." }
+            } }
             @if !dead.is_empty() { section {
                 h3 { "Forget dead nodes" }
                 (copied("forget", &dead.iter().map(|member| {
@@ -241,6 +247,9 @@ mod tests {
                 member("<d>", "dancing", false),
             ],
             voters: vec!["a".to_owned(), "<d>".to_owned()],
+            agreement: Agreement::Log,
+            leader: Some("<d>".to_owned()),
+            lag: [("a".to_owned(), 3)].into(),
             ..RingResponse::default()
         };
         let page = page(&Frame::default(), &response);
@@ -249,6 +258,9 @@ mod tests {
             "{page}"
         );
         assert!(page.contains("Voters: <bdi>a, &lt;d&gt;</bdi>."), "{page}");
+        assert!(page.contains("Leader: <bdi>&lt;d&gt;</bdi>."), "{page}");
+        assert!(page.contains("entries: <bdi>3 at a</bdi>."), "{page}");
+        assert!(!page.contains("switch-to-log"), "{page}");
         assert!(page.contains("Another node has the same"), "{page}");
         assert!(
             page.contains("cluster_seed</code>: <bdi class=\"name\">&lt;d&gt;"),

@@ -102,6 +102,7 @@ const ROUTES: &str = "
     Api              query         query         /tempopb.Metrics/QueryRange
     Api              query         query         /tempopb.Metrics/SpanMetricsSummary
     Admin            operator      operator      /ring/forget
+    Admin            operator      operator      /ring/switch-to-log
     Admin            operator      operator      /generator/prepare-downscale
     Admin            operator      operator      /generator/read-only
     Internal         write         write         /tempopb.MetricsGenerator/PushSpans
@@ -117,6 +118,7 @@ const ROUTES: &str = "
     Internal         public        public        /spanmill.v1.Homes/Exchange
     Internal         public        public        /spanmill.v1.Streams/CountRecords
     Internal         public        public        /spanmill.v1.Node/Heartbeat
+    Internal         public        public        /spanmill.v1.Log/Call
     Internal         public        public        /spanmill.v1.Scrape/metrics/generated
     Internal         public        public        /spanmill.v1.Scrape/metrics/generated/targets
     OtlpGrpc         write         write         /opentelemetry.proto.collector.trace.v1.TraceService/Export

@@ -4,6 +4,8 @@ use api::attention::{AttentionItem, AttentionKind};
 use api::ring::RingResponse;
 use model::TenantId;
 
+use crate::ring_status::switch;
+
 /// The load from which a node is listed. At 1 it rejects spans.
 const HIGH_LOAD: f64 = 0.9;
 
@@ -19,6 +21,11 @@ pub(super) fn items(ring: &RingResponse) -> Vec<AttentionItem> {
         .collect();
     if ring.has_duplicate_id {
         items.push(item(format!("two nodes have the id {}", ring.id), 1.0));
+    }
+    if switch::is_due(ring) {
+        let text = "All nodes are upgraded, but the cluster still uses the voting of 0.2.0. When you no longer need the \
+                    way back, run \"spanmillctl ring switch-to-log\". The next release requires it.";
+        items.push(item(text.to_owned(), 0.0));
     }
     for member in &ring.members {
         let id = &member.id;

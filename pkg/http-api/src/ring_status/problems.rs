@@ -1,8 +1,9 @@
-//! Describes wrong clocks, rejected gossip, broken connections, a lost quorum and differing settings, for `/ring`.
+//! Describes wrong clocks, rejected gossip, broken connections, a lost quorum or leader and differing settings, for `/ring`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use api::ring::{Agreement, RingResponse};
 use model::{Clock, ClockState};
 use placement::NodeReport;
 use ring::{MemberStatus, Ring};
@@ -56,7 +57,28 @@ pub(super) fn describe(ring: &Ring, members: &[MemberStatus]) -> Vec<String> {
     problems
 }
 
-/// Returns a sentence for each problem of this node with its calls to generators.
+/// Returns a sentence for each problem of a cluster that uses the log.
+pub(super) fn of_log(cluster: &RingResponse) -> Vec<String> {
+    if cluster.agreement != Agreement::Log {
+        return Vec::new();
+    }
+    let old = super::switch::old_members(cluster).filter(|it| it.state != "dead");
+    let mut problems = Vec::from_iter(old.map(|it| {
+        format!(
+            "{} runs 0.2.0, which cannot take part in this cluster's Raft log; upgrade it",
+            it.id
+        )
+    }));
+    if cluster.leader.is_none() {
+        problems.push(
+            "the Raft log has no leader, so samples wait; if this lasts, check that most voters run, reach each \
+             other and can write to their disks".to_owned(),
+        );
+    }
+    problems
+}
+
+/// Returns a sentence for each problem of this node with its log or its calls to generators.
 pub fn own_problems(ring: &Ring) -> Vec<String> {
     let reports = ring.reports();
     let own = reports
@@ -71,6 +93,11 @@ fn reported(node: &str, report: &NodeReport) -> Vec<String> {
     if report.has_quorum == Some(false) {
         problems.push(format!(
             "{node} reaches no majority of the voters, so it writes no samples"
+        ));
+    }
+    if let Some(failure) = &report.log.failure {
+        problems.push(format!(
+            "{node} cannot vote, because its Raft log has failed: {failure}; check its disk"
         ));
     }
     for (generator, reason) in &report.unanswered {

@@ -136,3 +136,36 @@ async fn forgets_only_dead_members_and_only_by_json_requests() {
         assert_eq!(status, want, "{id} as {content_type}");
     }
 }
+
+#[test]
+fn leader_of_the_latest_term_names_the_voters() {
+    let reports = [("g-1", Some(4)), ("g-2", Some(3)), ("g-3", None)].map(|(id, term)| {
+        let mut report = NodeReport {
+            has_quorum: Some(true),
+            voters: vec![format!("voter of {id}")],
+            ..NodeReport::default()
+        };
+        report.log.leader_term = term;
+        (Arc::from(id), report)
+    });
+    assert_eq!(leader(&reports), reports.first());
+    assert_eq!(voters(&reports), ["voter of g-1"]);
+}
+
+#[tokio::test]
+async fn switch_rejects_forms_misspelled_keys_and_a_cluster_without_a_quorum() {
+    let ring = node().await;
+    for (content_type, body, want) in [
+        ("text/plain", "{}", StatusCode::UNSUPPORTED_MEDIA_TYPE),
+        (
+            "application/json",
+            r#"{"dryRun": true}"#,
+            StatusCode::UNPROCESSABLE_ENTITY,
+        ),
+        ("application/json", "{}", StatusCode::CONFLICT),
+    ] {
+        let request = Request::post("/ring/switch-to-log").header(CONTENT_TYPE, content_type);
+        let (status, _) = ask(&ring, request.body(Body::from(body)).unwrap()).await;
+        assert_eq!(status, want, "{body} as {content_type}");
+    }
+}
