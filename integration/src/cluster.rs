@@ -1,6 +1,7 @@
 //! Starts the nodes of a cluster, each on its own virtual host.
 
 mod clients;
+mod operator;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

@@ -23,6 +23,7 @@ mod learned_targets;
 mod missing_processors;
 mod problems;
 mod promises;
+mod raft_log;
 mod random_faults;
 mod removal;
 mod scenario;

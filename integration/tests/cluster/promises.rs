@@ -4,11 +4,9 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use spanmill_integration::binaries::binary;
 use spanmill_integration::fake_clock::FakeClock;
 use spanmill_integration::http::client;
 use spanmill_integration::{Network, eventually};
-use tokio::process::Command;
 use tokio::time::sleep;
 
 use super::harness::HOME_G1;
@@ -29,7 +27,7 @@ const GRPC_PORT: u16 = 9095;
 const TOLERATED_GAP: Duration = PROMISED_GAP.saturating_mul(2);
 
 /// The first generator id breaks some ties, so it is the harder one to lose.
-const TWO: Layout = Layout {
+pub(super) const TWO: Layout = Layout {
     settings: HOME_G1,
     ..Layout::of(&[&["g1", "g2", "d1", "d2"]])
 };
@@ -285,8 +283,7 @@ fn spans_from_an_outage_of_the_majority_count_when_it_returns() -> anyhow::Resul
         cluster.wait_until_healthy().await?;
         cluster.counts_after(Duration::ZERO).await?;
         let verdict = cluster.judge().await?;
-        // Only a copy that was sent during the crash is in doubt.
-        ensure!(verdict.reported_lost <= INTERVAL_SPANS, "{verdict:?}");
+        ensure!(verdict.resets == 0 && verdict.is_complete(), "{verdict:?}");
         Ok(())
     })
 }
@@ -367,17 +364,9 @@ async fn resumes_after_forget(cluster: &mut Scenario, survivor: Id) -> anyhow::R
     cluster.check_only_accepts().await?;
     reports_no_majority(cluster, survivor).await?;
     for id in dead {
-        let output = Command::new(binary("spanmillctl")?)
-            .args([
-                "ring",
-                "forget",
-                id,
-                "--url",
-                &cluster.nodes["d1"].admin(""),
-            ])
-            .output()
+        cluster.nodes["d1"]
+            .control(&format!("ring forget {id}"))
             .await?;
-        ensure!(output.status.success(), "{output:?}");
     }
     cluster.counts_after(Duration::ZERO).await?;
     cluster.judge().await

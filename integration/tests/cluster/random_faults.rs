@@ -4,8 +4,6 @@
 //! `make test-full` runs two fixed rounds. `make soak-faults` runs rounds for `SPANMILL_SOAK_DURATION`.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
-use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, fs, slice};
 
@@ -15,7 +13,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use spanmill_integration::fake_clock::FakeClock;
 use spanmill_integration::remote_write_sink::Faults;
-use spanmill_integration::{Network, Node, RemoteWriteSink, eventually};
+use spanmill_integration::{Network, RemoteWriteSink, eventually};
 use tempfile::NamedTempFile;
 use tokio::time::sleep;
 
@@ -98,9 +96,7 @@ fn only_a_crash_loses_spans_without_a_report() -> anyhow::Result<()> {
             }
         }
         soak.cluster.stop().await?;
-        GENERATORS
-            .iter()
-            .try_for_each(|id| shell(soak.cluster.node(id), "umount data"))
+        soak.cluster.unmount_disks()
     })
 }
 
@@ -169,16 +165,14 @@ impl Soak {
             zones: &[ZONES[0], ZONES[1], ZONES[2], &["d1", "d2"]],
             settings: &format!("{SETTINGS}overrides: {{per_tenant_override_config: '{path}'}}"),
             second_destination: Some(&sink.url()),
+            release: None,
+            has_small_disks: true,
         };
         let mut cluster = Scenario::start(network, layout).await?;
         let mut clocks = BTreeMap::new();
         for id in GENERATORS {
             let node = cluster.node(id);
             node.stop().await?;
-            shell(
-                node,
-                "cp -a data old && mount -t tmpfs -o size=32m none data && cp -a old/. data",
-            )?;
             let clock = FakeClock::new()?;
             node.set_environment(clock.environment());
             clocks.insert(*id, clock);
@@ -235,14 +229,7 @@ impl Soak {
     async fn cause(&mut self, fault: Fault) -> anyhow::Result<()> {
         let cluster = &mut self.cluster;
         match fault {
-            Fault::FullDisk(id) => {
-                let filled = fs::write(
-                    cluster.node(id).directory().join("data/filler"),
-                    vec![1; 33 << 20],
-                );
-                ensure!(filled.is_err_and(|error| error.kind() == ErrorKind::StorageFull));
-                Ok(())
-            }
+            Fault::FullDisk(id) => cluster.fill_disk(id),
             Fault::DestinationDown => {
                 self.sink.take_down();
                 cluster.prometheus.take_down().await
@@ -273,7 +260,7 @@ impl Soak {
     async fn repair(&mut self, fault: Fault) -> anyhow::Result<()> {
         let cluster = &mut self.cluster;
         match fault {
-            Fault::FullDisk(id) => shell(cluster.node(id), "rm data/filler"),
+            Fault::FullDisk(id) => cluster.free_disk(id),
             Fault::DestinationDown => {
                 self.sink.bring_up().await?;
                 cluster.prometheus.bring_up().await
@@ -312,14 +299,4 @@ impl Soak {
         }
         Ok(())
     }
-}
-
-/// Runs a command in the directory of a node.
-fn shell(node: &Node, command: &str) -> anyhow::Result<()> {
-    let status = Command::new("sh")
-        .args(["-c", command])
-        .current_dir(node.directory())
-        .status()?;
-    ensure!(status.success(), "{command}: {status}");
-    Ok(())
 }

@@ -155,8 +155,7 @@ fn counts_without_a_majority_are_reported_and_delivered_as_the_log_advises() -> 
         )
         .await?;
         cluster.generators.iter_mut().try_for_each(Node::begin)?;
-        // The counters start at 0, because the majority has crashed.
-        has_spans(&prometheus, 300).await
+        has_spans(&prometheus, 400).await
     })
 }
 

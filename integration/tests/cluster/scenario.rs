@@ -1,10 +1,12 @@
 //! A cluster under light load with faults, judged by the samples in a real Prometheus.
 
+mod disks;
 mod load;
 mod membership;
 mod stored_calls;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -52,6 +54,10 @@ pub(super) struct Layout<'a> {
     pub(super) settings: &'a str,
     /// The URL of a destination beside Prometheus.
     pub(super) second_destination: Option<&'a str>,
+    /// The program of an earlier release, with which all nodes start.
+    pub(super) release: Option<&'a Path>,
+    /// Whether each generator has a disk that a test can fill.
+    pub(super) has_small_disks: bool,
 }
 
 /// A running cluster with its clients.
@@ -72,7 +78,7 @@ pub(super) struct Scenario {
 /// The figures of all tenants since the previous verdict.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
-    acknowledged: u64,
+    pub(super) acknowledged: u64,
     counted: u64,
     /// Spans above those that their tenant sent.
     surplus: u64,
@@ -105,6 +111,8 @@ impl<'a> Layout<'a> {
             zones,
             settings: "{}",
             second_destination: None,
+            release: None,
+            has_small_disks: false,
         }
     }
 }
@@ -150,6 +158,12 @@ impl Scenario {
                 Target::Distributor
             };
             let mut node = Node::new(host, target, &config)?;
+            if let Some(program) = layout.release {
+                node.set_program(program);
+            }
+            if layout.has_small_disks && target == Target::Generator {
+                disks::mount(&node)?;
+            }
             node.begin()?;
             nodes.insert(id, node);
             configs.insert(id, config);

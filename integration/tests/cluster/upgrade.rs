@@ -5,6 +5,7 @@ mod from_0_1;
 mod long_gossip;
 mod settings_reports;
 mod single_process;
+mod switch;
 mod zones;
 
 use std::path::PathBuf;

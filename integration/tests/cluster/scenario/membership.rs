@@ -1,18 +1,27 @@
-//! Planned stops and starts of nodes, and the voters that the generators log.
+//! Planned stops and starts of nodes, and the voters that the generators show.
 
-use anyhow::{Context as _, ensure};
-use spanmill_integration::{Node, Target, eventually};
-use tokio::time::sleep;
+use std::path::Path;
 
-use super::{Id, POLL_PAUSE, Scenario};
+use spanmill_integration::binaries::binary;
+use spanmill_integration::{Node, Target};
 
-const VOTERS_CHANGED: &str = "the voters of the cluster have changed";
+use super::{Id, Scenario};
 
 impl Scenario {
     /// Starts a new generator with the settings and the zone of g1. Does not wait until it is ready.
     pub(in crate::cluster) fn add_generator(&mut self, id: Id) -> anyhow::Result<()> {
+        self.add_generator_of(id, &binary("spanmill")?)
+    }
+
+    /// Does the same with another program.
+    pub(in crate::cluster) fn add_generator_of(
+        &mut self,
+        id: Id,
+        program: &Path,
+    ) -> anyhow::Result<()> {
         let config = self.configs["g1"].clone();
         let mut node = Node::new(self.network.add_host(id)?, Target::Generator, &config)?;
+        node.set_program(program);
         node.begin()?;
         self.nodes.insert(id, node);
         self.configs.insert(id, config);
@@ -43,23 +52,11 @@ impl Scenario {
         self.node(id).begin()
     }
 
-    /// Waits until each running generator has last logged these voters, which must be sorted. A restarted one logs
-    /// none until they change.
+    /// Waits until each running generator shows these voters, which must be sorted.
     pub(in crate::cluster) async fn wait_for_voters(&self, want: &[Id]) -> anyhow::Result<()> {
-        eventually(&format!("the voters {want:?}"), || async {
-            sleep(POLL_PAUSE).await;
-            for id in self.generators_except(&[]) {
-                let log = self.nodes[id].log();
-                let line = log.lines().rfind(|line| line.contains(VOTERS_CHANGED));
-                let (_, names) = line
-                    .and_then(|line| line.split_once("voters="))
-                    .with_context(|| format!("{id} has logged no voters"))?;
-                let mut voters: Vec<Id> = self.nodes.keys().copied().collect();
-                voters.retain(|voter| names.contains(*voter));
-                ensure!(voters == want, "{id} has the voters {voters:?}");
-            }
-            Ok(())
-        })
-        .await
+        for id in self.generators_except(&[]) {
+            self.nodes[id].wait_for_ring("voters", want).await?;
+        }
+        Ok(())
     }
 }

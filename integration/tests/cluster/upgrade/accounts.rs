@@ -59,11 +59,9 @@ async fn start(
     }});
     let [first, second] = network.add_hosts(["g1", "g2"])?;
     let config = ClusterConfig::seeded_by(&[&first]).with(&config.to_string())?;
-    let current = Node::start(first, Target::Generator, &config).await?;
-    let mut earlier = Node::new(second, Target::Generator, &config)?;
-    earlier.set_program(previous);
-    earlier.begin()?;
-    earlier.ready().await?;
+    // This version would start the cluster on the log, which 0.2.0 cannot join.
+    let earlier = Node::start_by(previous, first, Target::Generator, &config).await?;
+    let current = Node::start(second, Target::Generator, &config).await?;
     current.wait_for_generators(2).await?;
     Ok((current, earlier))
 }

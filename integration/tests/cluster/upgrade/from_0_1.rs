@@ -140,6 +140,10 @@ fn upgrade_after_a_stop(release: Release) -> anyhow::Result<()> {
                 Ok(())
             })
             .await?;
+        cluster.distributors[0]
+            .control("ring switch-to-log --yes")
+            .await?;
+        count_request(&cluster, 3).await?;
         cluster.stop_nodes().await
     })
 }

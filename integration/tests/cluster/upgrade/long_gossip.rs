@@ -29,6 +29,7 @@ fn change_the_version_of_the_seed_node(release: Release) -> anyhow::Result<()> {
             seed.begin()?;
             seed.wait_for_generators(2).await?;
             other.wait_for_generators(2).await?;
+            other.wait_for_ring("agreement", "old_voting").await?;
             seed.stop().await?;
         }
         other.stop().await.map(drop)
