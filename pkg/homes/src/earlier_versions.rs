@@ -6,7 +6,6 @@
 
 use crate::limits::RETURN_TIME;
 use crate::messages::Increments;
-use crate::roster::Roster;
 use crate::view::{Awaited, View};
 
 /// The [`Increments::for_memory`] of increments that any home may take.
@@ -22,15 +21,17 @@ impl View {
     /// Returns whether this generator votes on a request without an epoch. That of 0.2.0 comes from a peer. A stray
     /// generator of 0.1.0 is no peer, so it cannot take a tenant.
     pub(crate) fn votes_without_epoch(&self, sender: &str, epoch: u64) -> bool {
-        lacks_epoch(epoch) && self.peers.contains_key(sender)
+        lacks_epoch(epoch) && self.log.is_none() && self.peers.contains_key(sender)
     }
 
     /// Returns whether a generator may have restored a state of which no voter knows: that of the second 0.1.0 or of
-    /// a single process. That is so in the first minute of a new roster.
+    /// a single process. That is so in the first minute of a new cluster.
     pub(crate) fn may_have_states_without_votes(&self, now_ms: i64) -> bool {
-        let end_ms = |roster: &Roster| roster.origin + RETURN_TIME.as_millis() as u64;
-        let is_new = |roster| now_ms.unsigned_abs() < end_ms(roster);
-        matches!(self.awaited, Awaited::AllBut(_)) && self.roster.as_deref().is_some_and(is_new)
+        let first_log = self.log.filter(|log| log.horizon_ms == 0);
+        let origin = self.roster.as_ref().map(|roster| roster.origin);
+        let origin = origin.or(first_log.map(|log| log.id.number));
+        let is_new = |origin| now_ms.unsigned_abs() < origin + RETURN_TIME.as_millis() as u64;
+        matches!(self.awaited, Awaited::AllBut(_)) && origin.is_some_and(is_new)
     }
 }
 

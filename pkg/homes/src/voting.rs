@@ -1,79 +1,68 @@
-//! The state machine of a node as a voter: heartbeats between generators, and the roster that they spread.
+//! The failure detector of a node: heartbeats between generators, and whether it reaches a quorum of the voters.
 //!
 //! Gossip only says which nodes exist. A generator counts as reachable while calls work in both directions.
 
-mod agreement;
 mod gossip;
 mod heartbeat;
 mod links;
-mod next_roster;
-mod seats;
+mod new_log;
+mod quorum;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::agreement::{Acceptor, Proposal};
-pub use self::gossip::{Gossip, Identity, Phase, Sighting};
+pub use self::gossip::{Gossip, Identity, LogStatus, Phase, Sighting};
+use self::heartbeat::Link;
 pub use self::heartbeat::{Failure, Heartbeat};
-use self::heartbeat::{Link, Status, StatusVersion};
+pub(crate) use self::heartbeat::{Status, StatusVersion};
 use crate::limits::{HEARTBEAT_INTERVAL, REVIEW_INTERVAL, SETTLING, SILENCE};
-use crate::roster::{NodeId, Roster};
-use crate::sample_bound::SampleBound;
-use crate::view::{Awaited, View};
+use crate::old_voting::{Acceptor, OldVoting, Roster};
+use crate::view::{Awaited, LogView, NodeId, View};
 
-/// A node as a voter, or as a witness if it is no generator.
+/// The links of a node to the generators. Only a generator sends heartbeats.
 ///
 /// After each call, its owner must publish [`view`](Self::view) before it sends the heartbeats that the call has
 /// returned. Some are for this node itself. It writes [`take_changed`](Self::take_changed) to disk in the background,
 /// but before it answers a [motion](Heartbeat::has_motion), and before a planned stop.
 #[derive(Debug, Default)]
 pub struct Voting {
-    own: Identity,
-    stored: Stored,
-    has_changed: bool,
-    gossip: Gossip,
+    pub(crate) own: Identity,
+    pub(crate) stored: Stored,
+    pub(crate) has_changed: bool,
+    pub(crate) gossip: Gossip,
     /// The time from which the links must be reviewed. News sets it to zero.
     review_at: Duration,
-    links: BTreeMap<NodeId, Link>,
+    pub(crate) links: BTreeMap<NodeId, Link>,
     /// The status that this node sends to the others.
-    status: Status,
-    view: Arc<View>,
-    proposal: Option<Proposal>,
-    /// Since when another roster is needed, or since the last proposal of one.
-    needs_change_since: Option<Duration>,
-    /// The further time for each phase of a proposal. It grows while proposals fail (a back-off).
-    extra_patience: Duration,
+    pub(crate) status: Status,
+    pub(crate) view: Arc<View>,
+    /// The log that decides on tenants.
+    pub(crate) log: Option<LogView>,
+    /// The generators that vote, sorted.
+    pub(crate) voters: Vec<NodeId>,
+    /// Since when this generator should start a log.
+    needs_log_since: Option<Duration>,
+    pub(crate) old: OldVoting,
     /// When each generator was last within reach, until that is longer ago than `RETURN_TIME`.
     last_reached: BTreeMap<NodeId, Duration>,
-    /// The highest round of a ballot that this node has seen.
-    highest_round: u64,
-    epoch_since: Duration,
-    horizon_ms: i64,
+    pub(crate) horizon_ms: i64,
     /// Since when it has had a quorum, or has had none.
     quorum_changed: Duration,
-    outbox: Vec<(NodeId, Heartbeat)>,
-    now: Duration,
-    now_ms: i64,
+    pub(crate) outbox: Vec<(NodeId, Heartbeat)>,
+    pub(crate) now: Duration,
+    pub(crate) now_ms: i64,
 }
 
 /// The state that a generator keeps on disk, across crashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
-    roster: Option<Roster>,
-    acceptor: Acceptor,
+    pub(crate) roster: Option<Roster>,
+    pub(crate) acceptor: Acceptor,
     /// How far the fastest clock of a generator is ahead of this one, in milliseconds.
     clock_lead_ms: i64,
-}
-
-impl Stored {
-    /// Returns the present voters with their memories.
-    fn voters(&self) -> impl Iterator<Item = (&NodeId, &u64)> {
-        self.roster.iter().flat_map(|roster| &roster.current.voters)
-    }
 }
 
 impl Voting {
@@ -91,13 +80,9 @@ impl Voting {
             }),
             ..Self::default()
         };
+        voting.update_voters();
         voting.update_view();
         voting
-    }
-
-    /// Sets the bound for the marks of crashed processes. Call this before the first heartbeat.
-    pub fn set_lost_marks(&mut self, bound: SampleBound) {
-        self.status.lost_marks = bound;
     }
 
     /// Returns the view for tenants. It is the same allocation for as long as nothing changes.
@@ -134,6 +119,7 @@ impl Voting {
             self.renew_resting_links();
         } else {
             self.review_at = self.now + REVIEW_INTERVAL;
+            self.update_voters();
             self.update_links();
             self.update_view();
             self.propose_if_needed();
@@ -153,12 +139,7 @@ impl Voting {
                 link.wake(self.now);
             }
         }
-        self.adopt_if_better(heartbeat.roster, status.has_quorum);
-        // Each epoch has its own run of Paxos, so a motion counts only between nodes with the same roster.
-        let motion = heartbeat
-            .motion
-            .filter(|_| status.roster == self.roster_id());
-        let acceptor = motion.map(|motion| self.vote_on(motion));
+        let acceptor = self.answer_about_roster(&heartbeat);
         if concerns_roster || !heartbeat.is_brief {
             self.note_news(&status.id, concerns_roster);
         }
@@ -192,14 +173,7 @@ impl Voting {
             has_news |= (self.now < link.heard_until) != self.status.hears.contains_key(by);
         }
         if let Ok(answer) = result {
-            let status = &answer.status;
-            self.adopt_if_better(answer.roster, status.has_quorum);
-            if let Some(acceptor) = answer
-                .acceptor
-                .filter(|_| status.roster == self.roster_id())
-            {
-                self.count_vote(by, status.memory, acceptor);
-            }
+            self.answered_about_roster(answer);
         }
         if has_news {
             self.note_news(by, concerns_roster);
@@ -230,66 +204,6 @@ impl Voting {
         links.map(|(id, _)| id.clone()).collect()
     }
 
-    /// Returns whether it has had no quorum for longer than a change of the roster takes.
-    pub fn lacks_quorum(&self) -> bool {
-        let patience = if self.stored.roster.is_some() {
-            SETTLING
-        } else {
-            2 * SILENCE
-        };
-        self.own.is_generator
-            && !self.gossip.has_wrong_clock
-            && !self.status.has_quorum
-            && self.now >= self.quorum_changed + patience
-    }
-
-    fn roster_id(&self) -> Option<(u64, u64)> {
-        let roster = self.stored.roster.as_ref()?;
-        Some((roster.origin, roster.current.number))
-    }
-
-    fn is_voter(&self, id: &str) -> bool {
-        let mut roster = self.stored.roster.iter();
-        roster.any(|roster| roster.current.voters.contains_key(id))
-    }
-
-    fn adopt_if_better(&mut self, roster: Option<Roster>, has_quorum: bool) {
-        let Some(roster) = roster else { return };
-        let rank = |roster: &Roster| (roster.current.voters.len(), Reverse(roster.origin));
-        let is_better = match &self.stored.roster {
-            Some(own) if own.origin == roster.origin => own.current.number < roster.current.number,
-            // Two clusters meet. A roster without a quorum may be from an old disk, and would stop this one.
-            Some(own) if self.own.is_generator => {
-                has_quorum && (!self.status.has_quorum || rank(own) < rank(&roster))
-            }
-            Some(_) | None => true,
-        };
-        if is_better {
-            self.adopt(roster);
-        }
-    }
-
-    fn adopt(&mut self, roster: Roster) {
-        let (epoch, before) = (&roster.current, self.stored.roster.as_ref());
-        let is_news =
-            before.is_none_or(|before| !before.current.voters.keys().eq(epoch.voters.keys()));
-        // The proposer has reached each new voter, even if no peer of this node does.
-        for (id, link) in &mut self.links {
-            if !before.is_some_and(|before| before.current.voters.contains_key(id)) {
-                link.absent_since = self.now;
-            }
-        }
-        if is_news && self.own.is_generator {
-            let voters = epoch.voters.keys().cloned().collect::<Vec<_>>().join(", ");
-            tracing::info!(voters, "the voters of the cluster have changed");
-        }
-        (self.stored.roster, self.stored.acceptor, self.has_changed) =
-            (Some(roster), Acceptor::default(), true);
-        (self.proposal, self.needs_change_since, self.epoch_since) = (None, None, self.now);
-        self.extra_patience = Duration::ZERO;
-        self.horizon_ms = self.now_ms + self.clock_lead_ms().max(self.stored.clock_lead_ms);
-    }
-
     /// Updates the view at once for news of a voter or the roster. Other news waits for the next tick, because all
     /// generators have some when one starts or stops.
     fn note_news(&mut self, from: &str, concerns_roster: bool) {
@@ -300,17 +214,12 @@ impl Voting {
     }
 
     /// Derives the status and the view. News is sent with the next tick.
-    fn update_view(&mut self) {
+    pub(crate) fn update_view(&mut self) {
         let peers: BTreeMap<_, _> = self
             .peers()
             .map(|peer| (peer.id.clone(), peer.as_peer()))
             .collect();
-        let reaches = |id: &str, memory| match peers.get(id) {
-            Some(peer) => peer.memory == memory,
-            None => id == self.own.id && self.own.memory == memory,
-        };
-        let roster = self.stored.roster.as_ref();
-        let has_quorum = roster.is_some_and(|roster| roster.current.is_quorum(reaches));
+        let has_quorum = self.reaches_quorum();
         // It still votes, but gives its tenants away. Gossip cannot tell the others, because they reject it.
         let stands_back = self.gossip.has_wrong_clock && peers.values().any(|peer| peer.has_quorum);
         let has_quorum = has_quorum && !stands_back;
@@ -333,6 +242,7 @@ impl Voting {
             proven_epoch: self.gossip.proven_epoch,
             is_retiring: self.gossip.is_retiring,
             limits_voters: true,
+            wants_old_voting: self.status.wants_old_voting,
             hears: Arc::new(heard.collect()),
             reaches: peers.keys().cloned().collect(),
             lost_marks: self.status.lost_marks.clone(),
@@ -353,17 +263,15 @@ impl Voting {
         let generators = self.gossip.nodes.iter().filter(|it| it.node.is_generator);
         let mut known = generators.map(|it| &it.node.id).chain(self.links.keys());
         let is_complete = known.all(|id| peers.contains_key(id));
-        let shared = self.view.roster.clone();
-        let shared = shared
-            .filter(|shared| Some((shared.origin, shared.current.number)) == self.status.roster);
-        let roster = shared.or_else(|| roster.cloned().map(Arc::new));
         let view = View {
             id: self.own.id.clone(),
             own: self.status.as_peer(),
             awaited: self.update_awaited(),
             peers,
-            roster,
-            is_sealed: self.status.is_sealed,
+            log: self.log,
+            voters: self.voters.clone(),
+            roster: self.roster_for_tenants(),
+            is_sealed: self.status.is_sealed || self.log.is_some(),
             is_settled: is_complete || self.now >= self.quorum_changed + SETTLING,
             misses_a_generator: !is_complete,
             horizon_ms: self.horizon_ms,
@@ -375,7 +283,7 @@ impl Voting {
     }
 
     /// Returns whether an operator has declared a node dead, and it shows no sign of life.
-    fn is_forgotten(&self, id: &str) -> bool {
+    pub(crate) fn is_forgotten(&self, id: &str) -> bool {
         self.gossip.forgotten.contains_key(id)
             && id != self.own.id
             && !self.status.hears.contains_key(id)
@@ -383,7 +291,12 @@ impl Voting {
     }
 
     /// Returns a heartbeat for a node that has the roster `known`, and has `seen` a status of this one.
-    fn heartbeat(&self, to: &str, known: Option<(u64, u64)>, seen: StatusVersion) -> Heartbeat {
+    pub(crate) fn heartbeat(
+        &self,
+        to: &str,
+        known: Option<(u64, u64)>,
+        seen: StatusVersion,
+    ) -> Heartbeat {
         let is_brief = seen == self.status.version();
         let link = self.links.get(to);
         Heartbeat {
@@ -395,12 +308,7 @@ impl Voting {
             is_brief,
             seen: link.map(|link| link.status.version()).unwrap_or_default(),
             clock_ms: self.now_ms,
-            roster: self
-                .stored
-                .roster
-                .as_ref()
-                .filter(|_| known != self.roster_id())
-                .cloned(),
+            roster: self.roster_for(known),
             motion: None,
             acceptor: None,
         }

@@ -1,22 +1,26 @@
-//! Connects [`Voting`] to the ring, the disk and the log.
+//! Connects [`Voting`] to the ring, the disk and the replicated log.
 
 mod files;
+mod log;
+mod metrics;
+mod old_voting;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use homes::{
-    Failure, Gossip, Heartbeat, Identity, NodeId, Phase, SampleBounds, Sighting, View, Voting,
-};
+use consensus::{Announcement, Log};
+use homes::{Failure, Gossip, Heartbeat, Identity, NodeId, Phase, Sighting, View, Voting};
 use model::{Clock, ClockState};
 use parking_lot::Mutex;
 use placement::{Member, MemberState, Role};
 
 use self::files::{Files, Votes};
+pub use self::metrics::LogMetrics;
+use self::old_voting::OldVoting;
 use super::Throttle;
 
 /// A generator as a voter, or a distributor as a witness. Clones share it.
@@ -32,6 +36,10 @@ pub struct Observation {
     pub members: Vec<Member>,
     /// See [`Gossip::forgotten`].
     pub forgotten: BTreeMap<NodeId, u64>,
+    /// The [announcement](Voter::announcement) of each member. One without an entry runs 0.2.0.
+    pub announcements: BTreeMap<NodeId, Announcement>,
+    /// Whether an operator asks for the switch from the old voting to the log.
+    pub is_switch_requested: bool,
 }
 
 #[derive(Debug)]
@@ -43,7 +51,6 @@ struct Shared {
     observed: Mutex<Observed>,
     phase: Mutex<Phase>,
     is_retiring: AtomicBool,
-    proven_epoch: AtomicU64,
     health: Mutex<Health>,
     throttle: Throttle,
     /// `None` if the node is no generator.
@@ -51,8 +58,9 @@ struct Shared {
     /// Held while the roster is written, so that no older one replaces it.
     flushing: Mutex<()>,
     saved_votes: Mutex<Votes>,
-    /// The bounds for sample times, and whether they are kept on disk.
-    bounds: Mutex<(SampleBounds, bool)>,
+    /// `None` in a querier.
+    log: Option<Log>,
+    old: OldVoting,
     clock: Clock,
     started: Instant,
 }
@@ -75,7 +83,13 @@ struct Health {
 
 impl Voter {
     /// Starts with what a generator has stored in its data directory.
-    pub fn open(mut own: Identity, directory: &Path, clock: Clock, now: Instant) -> Self {
+    pub fn open(
+        mut own: Identity,
+        directory: &Path,
+        clock: Clock,
+        log: Option<Log>,
+        now: Instant,
+    ) -> Self {
         let files = own.is_generator.then(|| Files::new(directory, &own.id));
         let stored = files
             .as_ref()
@@ -85,20 +99,7 @@ impl Voter {
         let (memory, votes) = saved.unwrap_or((own.memory, Votes::new()));
         own.memory = memory;
         let mut voting = Voting::new(own, stored, clock.corrected_millis());
-        let bounds = files.as_ref().and_then(Files::read_bounds);
-        let (is_on_disk, mut bounds) = (bounds.is_some(), bounds.unwrap_or_default());
-        voting.set_lost_marks(bounds.restart(memory));
-        // The previous process may have kept no bounds on disk, but its marks belong to this memory, too.
-        bounds.raise(
-            votes
-                .values()
-                .map(homes::Vote::last_sample_ms)
-                .fold(0, i64::max),
-        );
-        // The file must name this memory even if the process crashes before its first mark.
-        if is_on_disk && let Some(files) = &files {
-            files.write_bounds(&bounds);
-        }
+        let old = OldVoting::restore(&mut voting, files.as_ref(), &votes);
         Self(Arc::new(Shared {
             view: ArcSwap::new(Arc::clone(voting.view())),
             voting: Mutex::new(voting),
@@ -107,11 +108,11 @@ impl Voter {
             phase: Mutex::default(),
             is_retiring: AtomicBool::new(false),
             flushing: Mutex::default(),
-            proven_epoch: AtomicU64::new(0),
             health: Mutex::default(),
             throttle: Throttle::default(),
             saved_votes: Mutex::new(votes),
-            bounds: Mutex::new((bounds, is_on_disk)),
+            log,
+            old,
             files,
             clock,
             started: now,
@@ -123,15 +124,18 @@ impl Voter {
         let (view, observed) = (self.view(), &mut *self.0.observed.lock());
         if observed.observation != *observation || !Arc::ptr_eq(&observed.view, &view) {
             observed.gossip = self.observe(observation, &view);
-            (observed.observation, observed.view) = (observation.clone(), view);
+            self.show_members(observation, &view);
+            (observed.observation, observed.view) = (observation.clone(), Arc::clone(&view));
         }
         let gossip = &mut observed.gossip;
         gossip.has_wrong_clock = matches!(self.0.clock.state(), ClockState::Wrong { .. });
         gossip.phase = *self.0.phase.lock();
         gossip.is_retiring = self.0.is_retiring.load(Ordering::Relaxed);
-        gossip.proven_epoch = self.0.proven_epoch.load(Ordering::Relaxed);
+        gossip.log = self.log_status(&view);
         let due = self.step(now, |voting| {
+            self.tick_old_voting(voting, gossip, observation.is_switch_requested, now);
             let due = voting.tick(gossip);
+            self.start_log_if_needed(voting);
             self.0.health.lock().update(voting);
             due
         });
@@ -191,14 +195,6 @@ impl Voter {
         self.0.health.lock().cut_off.clone()
     }
 
-    /// Returns the ids of all voters if this generator is one of them, and otherwise none.
-    pub fn voters(&self) -> Vec<NodeId> {
-        let view = self.view();
-        let voters = view.roster.as_ref().map(|roster| &roster.current.voters);
-        let voters = voters.filter(|voters| voters.contains_key(&view.id));
-        voters.map_or_else(Vec::new, |voters| voters.keys().cloned().collect())
-    }
-
     /// Returns the limit on other work, which keeps heartbeats in time.
     pub fn throttle(&self) -> &Throttle {
         &self.0.throttle
@@ -228,31 +224,9 @@ impl Voter {
         self.0.is_retiring.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn note_proven_epoch(&self, epoch: u64) {
-        self.0.proven_epoch.store(epoch, Ordering::Relaxed);
-    }
-
-    /// Includes a sample time in the bounds. Only a cluster with Kafka pays for keeping them on disk.
-    pub(super) fn raise_sample_bound(&self, sample_ms: i64, uses_kafka: bool) {
-        let Some(files) = &self.0.files else { return };
-        let (bounds, is_on_disk) = &mut *self.0.bounds.lock();
-        let is_outdated = bounds.raise(sample_ms);
-        if uses_kafka && (is_outdated || !*is_on_disk) {
-            files.write_bounds(bounds);
-            *is_on_disk = true;
-        } else if is_outdated && std::mem::take(is_on_disk) {
-            // After a crash, an outdated file would permit samples that are out of order.
-            files.remove_bounds();
-        }
-    }
-
     /// Notes that a call to a generator has failed.
     pub(super) fn suspect(&self, id: &str, now: Instant) {
         self.step(now, |voting| voting.suspect(id));
-    }
-
-    pub(super) fn is_needed(&self) -> bool {
-        self.0.voting.lock().is_needed()
     }
 
     /// Deletes the file with the votes of the previous process. The first new vote makes it outdated.
@@ -311,6 +285,7 @@ impl Voter {
                     },
                     is_alive: member.is_alive,
                     is_leaving: member.state == MemberState::Leaving,
+                    lacks_log: !observation.announcements.contains_key(&*member.id),
                 });
             }
         }

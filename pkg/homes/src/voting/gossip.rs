@@ -1,10 +1,11 @@
-//! The input of [`Voting`](super::Voting): the nodes that gossip knows.
+//! The input of [`Voting`](super::Voting): the nodes that gossip knows, and the status of the log.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::roster::NodeId;
+use crate::old_voting::PlannedLog;
+use crate::view::{LogView, NodeId};
 
 /// The fixed properties of a process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,6 +37,29 @@ pub struct Gossip {
     pub has_wrong_clock: bool,
     /// The last epoch in which no home on this node needs the voters of earlier ones.
     pub proven_epoch: u64,
+    /// The log that this node follows.
+    pub log: LogStatus,
+    /// The log that would follow the old voting, while an operator asks for the switch.
+    pub switch_to: Option<PlannedLog>,
+}
+
+/// What a node knows about the log, from its replica or from gossip.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogStatus {
+    /// The log; `None` if no node is known to have one.
+    pub current: Option<LogView>,
+    /// The number of logs that were given up before it.
+    pub generation: u32,
+    /// The generators that vote, sorted.
+    pub voters: Vec<NodeId>,
+    /// Whether a distributor votes too.
+    pub has_witness: bool,
+    /// The leader.
+    pub leader: Option<NodeId>,
+    /// Whether the voters that are not gone and still have their volumes are no majority.
+    pub is_lost: bool,
+    /// Whether this node stops, and the log can do without it.
+    pub has_handed_over: bool,
 }
 
 /// Another node in the ring.
@@ -47,6 +71,8 @@ pub struct Sighting {
     pub is_alive: bool,
     /// Whether it is about to stop.
     pub is_leaving: bool,
+    /// Whether it runs 0.2.0, which has only the old voting.
+    pub lacks_log: bool,
 }
 
 /// A phase in the life of a process.

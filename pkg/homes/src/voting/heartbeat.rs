@@ -8,33 +8,30 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Phase;
-use super::agreement::{Acceptor, Motion};
 use crate::limits::{
-    CALL_TIMEOUT, CLOCK_LEAD_STEP_MS, HEARTBEAT_INTERVAL, MAX_CLOCK_LEAD_MS, MAX_PROPOSAL_TIME,
-    SILENCE,
+    CALL_TIMEOUT, CLOCK_LEAD_STEP_MS, HEARTBEAT_INTERVAL, MAX_CLOCK_LEAD_MS, SILENCE,
 };
-use crate::roster::{NodeId, Roster};
-use crate::sample_bound::SampleBound;
-use crate::view::Peer;
+use crate::old_voting::{Acceptor, MAX_PROPOSAL_TIME, Motion, Roster, SampleBound};
+use crate::view::{NodeId, Peer};
 
 /// The incarnation and the serial number of a status.
-pub(super) type StatusVersion = (u64, u64);
+pub(crate) type StatusVersion = (u64, u64);
 
 /// A call between two nodes, or its answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    pub(super) status: Status,
+    pub(crate) status: Status,
     /// Whether the status lacks its lists, because the receiver has it already. So the size of a heartbeat without
     /// news does not depend on the number of generators.
-    pub(super) is_brief: bool,
+    pub(crate) is_brief: bool,
     /// The version of the receiver's status that the sender has.
-    pub(super) seen: StatusVersion,
-    pub(super) clock_ms: i64,
+    pub(crate) seen: StatusVersion,
+    pub(crate) clock_ms: i64,
     /// The sender's roster, if the receiver may have another one.
-    pub(super) roster: Option<Roster>,
-    pub(super) motion: Option<Motion>,
+    pub(crate) roster: Option<Roster>,
+    pub(crate) motion: Option<Motion>,
     /// In the answer to a motion: the votes on the next roster.
-    pub(super) acceptor: Option<Acceptor>,
+    pub(crate) acceptor: Option<Acceptor>,
 }
 
 /// The reason why a heartbeat has no answer.
@@ -47,58 +44,61 @@ pub struct Failure {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Status {
-    pub(super) id: NodeId,
-    pub(super) incarnation: u64,
+pub(crate) struct Status {
+    pub(crate) id: NodeId,
+    pub(crate) incarnation: u64,
     /// Increases with each change of the other fields.
-    pub(super) serial: u64,
-    pub(super) memory: u64,
-    pub(super) zone: String,
-    pub(super) phase: Phase,
+    pub(crate) serial: u64,
+    pub(crate) memory: u64,
+    pub(crate) zone: String,
+    pub(crate) phase: Phase,
     /// The origin and the epoch of its roster.
-    pub(super) roster: Option<(u64, u64)>,
-    pub(super) is_sealed: bool,
-    pub(super) has_quorum: bool,
-    pub(super) proven_epoch: u64,
+    pub(crate) roster: Option<(u64, u64)>,
+    pub(crate) is_sealed: bool,
+    pub(crate) has_quorum: bool,
+    pub(crate) proven_epoch: u64,
     /// Whether it stops for good, and so gives up its seat even without a successor.
     #[serde(default, skip_serializing_if = "Not::not")]
-    pub(super) is_retiring: bool,
+    pub(crate) is_retiring: bool,
     /// Set from 0.2.0 on. Without it, 0.2.0 would give each generator a seat.
     #[serde(default, skip_serializing_if = "Not::not")]
-    pub(super) limits_voters: bool,
+    pub(crate) limits_voters: bool,
+    /// Whether a new cluster with this generator must start on the old voting.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) wants_old_voting: bool,
     /// The ids and incarnations of the generators that answer it.
-    pub(super) hears: Arc<BTreeMap<NodeId, u64>>,
+    pub(crate) hears: Arc<BTreeMap<NodeId, u64>>,
     /// The ids of the generators in `hears` that also get its answers, sorted.
-    pub(super) reaches: Arc<[NodeId]>,
+    pub(crate) reaches: Arc<[NodeId]>,
     #[serde(default, skip_serializing_if = "SampleBound::is_empty")]
-    pub(super) lost_marks: SampleBound,
+    pub(crate) lost_marks: SampleBound,
 }
 
 /// The connection to another generator.
 #[derive(Debug, Default)]
-pub(super) struct Link {
-    pub(super) status: Status,
+pub(crate) struct Link {
+    pub(crate) status: Status,
     /// Whether that status says that it gets answers from this process.
-    pub(super) is_mutual: bool,
+    pub(crate) is_mutual: bool,
     /// The version of this node's status that it has.
-    pub(super) seen: StatusVersion,
+    pub(crate) seen: StatusVersion,
     /// The time until which its last answer counts.
-    pub(super) heard_until: Duration,
-    pub(super) failure: Option<String>,
+    pub(crate) heard_until: Duration,
+    pub(crate) failure: Option<String>,
     /// Whether it gets no heartbeats now.
-    pub(super) is_resting: bool,
+    pub(crate) is_resting: bool,
     /// Since when it must not rest, until it answers a later heartbeat.
-    pub(super) woken: Option<Duration>,
+    pub(crate) woken: Option<Duration>,
     /// The time of its last heartbeat to this node.
-    pub(super) called: Duration,
-    pub(super) send_at: Duration,
+    pub(crate) called: Duration,
+    pub(crate) send_at: Duration,
     /// News waits for the answer to the last heartbeat until this time. Otherwise an overload would feed itself.
-    pub(super) busy_until: Duration,
+    pub(crate) busy_until: Duration,
     /// The start of the time in which neither this node nor its peers have reached it.
-    pub(super) absent_since: Duration,
+    pub(crate) absent_since: Duration,
     /// The time from which it counts as cut off, if it stays alive in gossip and out of this node's reach.
-    pub(super) cut_off_at: Option<Duration>,
-    pub(super) clock_lead_ms: Option<i64>,
+    pub(crate) cut_off_at: Option<Duration>,
+    pub(crate) clock_lead_ms: Option<i64>,
 }
 
 impl Heartbeat {
@@ -122,33 +122,34 @@ impl Heartbeat {
     }
 
     /// Returns whether it may change the roster or the votes on the next one.
-    pub(super) fn concerns_roster(&self) -> bool {
+    pub(crate) fn concerns_roster(&self) -> bool {
         self.roster.is_some() || self.motion.is_some() || self.acceptor.is_some()
     }
 }
 
 impl Status {
-    pub(super) fn version(&self) -> StatusVersion {
+    pub(crate) fn version(&self) -> StatusVersion {
         (self.incarnation, self.serial)
     }
 
     /// Returns whether it gets answers from this process. Its list can still name the previous one.
-    pub(super) fn hears(&self, other: &Self) -> bool {
+    pub(crate) fn hears(&self, other: &Self) -> bool {
         self.hears.get(&other.id) == Some(&other.incarnation)
     }
 
-    pub(super) fn reaches(&self, id: &str) -> bool {
+    pub(crate) fn reaches(&self, id: &str) -> bool {
         let found = self
             .reaches
             .binary_search_by(|other| other.as_str().cmp(id));
         found.is_ok()
     }
 
-    pub(super) fn without_lists(&self) -> Self {
+    pub(crate) fn without_lists(&self) -> Self {
         Self {
             id: self.id.clone(),
             zone: self.zone.clone(),
             limits_voters: false,
+            wants_old_voting: false,
             hears: Arc::default(),
             reaches: Arc::default(),
             lost_marks: SampleBound::default(),
@@ -156,7 +157,7 @@ impl Status {
         }
     }
 
-    pub(super) fn as_peer(&self) -> Peer {
+    pub(crate) fn as_peer(&self) -> Peer {
         Peer {
             incarnation: self.incarnation,
             memory: self.memory,
@@ -170,7 +171,7 @@ impl Status {
 }
 
 impl Link {
-    pub(super) fn new(now: Duration) -> Self {
+    pub(crate) fn new(now: Duration) -> Self {
         Self {
             heard_until: now,
             absent_since: now,
@@ -179,20 +180,20 @@ impl Link {
     }
 
     /// Returns whether calls work in both directions.
-    pub(super) fn is_peer(&self, now: Duration) -> bool {
+    pub(crate) fn is_peer(&self, now: Duration) -> bool {
         self.is_mutual && now < self.heard_until
     }
 
-    pub(super) fn is_due(&self, now: Duration) -> bool {
+    pub(crate) fn is_due(&self, now: Duration) -> bool {
         !self.is_resting && now >= self.send_at.max(self.busy_until)
     }
 
-    pub(super) fn wake(&mut self, now: Duration) {
+    pub(crate) fn wake(&mut self, now: Duration) {
         (self.is_resting, self.woken) = (false, Some(now));
     }
 
     /// Takes the status and the clock from a call or an answer. `own` is the status of this node.
-    pub(super) fn read(&mut self, heartbeat: &Heartbeat, own: &Status, now_ms: i64) {
+    pub(crate) fn read(&mut self, heartbeat: &Heartbeat, own: &Status, now_ms: i64) {
         let status = &heartbeat.status;
         let is_newer =
             status.incarnation != self.status.incarnation || status.serial > self.status.serial;
@@ -210,7 +211,7 @@ impl Link {
         });
     }
 
-    pub(super) fn record(
+    pub(crate) fn record(
         &mut self,
         result: Result<&Heartbeat, &Failure>,
         sent: Duration,

@@ -31,7 +31,7 @@ impl Voting {
     }
 
     /// Returns the last status of a generator, unless another process is known to have its id.
-    pub(super) fn status_of(&self, id: &str) -> Option<&Status> {
+    pub(crate) fn status_of(&self, id: &str) -> Option<&Status> {
         let Some(link) = self.links.get(id) else {
             return (id == self.own.id).then_some(&self.status);
         };
@@ -45,7 +45,7 @@ impl Voting {
         is_current.then_some(&link.status)
     }
 
-    pub(super) fn heard(&self) -> impl Iterator<Item = &Status> {
+    pub(crate) fn heard(&self) -> impl Iterator<Item = &Status> {
         let links = self
             .links
             .values()
@@ -54,13 +54,13 @@ impl Voting {
     }
 
     /// Returns the generators with which calls work in both directions.
-    pub(super) fn peers(&self) -> impl Iterator<Item = &Status> {
+    pub(crate) fn peers(&self) -> impl Iterator<Item = &Status> {
         let links = self.links.values().filter(|link| link.is_peer(self.now));
         links.map(|link| &link.status)
     }
 
     /// Returns whether a generator is this one, or is reached by this one or by a peer.
-    pub(super) fn is_linked(&self, id: &str) -> bool {
+    pub(crate) fn is_linked(&self, id: &str) -> bool {
         // The list of a generator whose link rests can be outdated.
         let resting = |peer: &&Status| self.links.get(&peer.id).is_some_and(|it| it.is_resting);
         let peers = self
@@ -95,7 +95,7 @@ impl Voting {
         let seen = seen.filter(|seen| seen.node.is_generator);
         let alive = seen.clone().filter(|seen| seen.is_alive);
         let alive: BTreeSet<_> = alive.map(|seen| &seen.node.id).collect();
-        let voters = self.stored.voters().map(|(id, _)| id);
+        let voters = &self.voters;
         let wanted: BTreeSet<_> = seen.map(|seen| &seen.node.id).chain(voters).collect();
         let now = self.now;
         self.links
@@ -105,10 +105,7 @@ impl Voting {
                 self.links.insert(id.clone(), Link::new(now));
             }
         }
-        let voters = self
-            .stored
-            .voters()
-            .filter_map(|(id, _)| self.links.get(id));
+        let voters = self.voters.iter().filter_map(|id| self.links.get(id));
         let voters = voters.filter(|link| link.is_peer(now));
         let voters: Vec<_> = voters.map(|link| &link.status).collect();
         let found = self.links.iter().map(|(id, link)| {
@@ -154,7 +151,12 @@ impl Voting {
             && self.status.phase < Phase::Leaving
     }
 
-    pub(super) fn clock_lead_ms(&self) -> i64 {
+    /// Returns the time of the fastest clock of any generator.
+    pub(crate) fn fastest_clock_ms(&self) -> i64 {
+        self.now_ms + self.clock_lead_ms().max(self.stored.clock_lead_ms)
+    }
+
+    fn clock_lead_ms(&self) -> i64 {
         // A generator that has not answered this process may be the one with the fastest clock.
         let leads = self
             .links

@@ -10,6 +10,8 @@ use spanmill_homes::{
     Failure, Gossip, Heartbeat, Identity, Phase, Roster, Sighting, Stored, View, Voting,
 };
 
+use crate::log::Logs;
+
 pub(crate) const SECOND: u64 = 1000;
 pub(crate) const MINUTE: u64 = 60 * SECOND;
 const TIMEOUT_MS: u64 = spanmill_homes::limits::CALL_TIMEOUT.as_millis() as u64;
@@ -17,7 +19,11 @@ const TIMEOUT_MS: u64 = spanmill_homes::limits::CALL_TIMEOUT.as_millis() as u64;
 pub(crate) struct Node {
     pub(crate) own: Identity,
     pub(crate) voting: Option<Voting>,
-    disk: Stored,
+    pub(crate) disk: Stored,
+    /// Increases with each loss of its disk.
+    pub(crate) volume: u64,
+    /// Whether gossip shows it as a node of 0.2.0.
+    pub(crate) lacks_log: bool,
     pub(crate) phase: Phase,
     pub(crate) is_retiring: bool,
     /// The time that a write to its disk takes.
@@ -59,6 +65,9 @@ pub(crate) struct Cluster {
     /// Each roster that a node has adopted, by its origin and the epoch before it. New generators start
     /// another origin if most generators that they know have no roster.
     pub(crate) successors: BTreeMap<(u64, u64), Arc<Roster>>,
+    pub(crate) starts_on_old_voting: bool,
+    pub(crate) forgotten: BTreeSet<usize>,
+    pub(crate) logs: Logs,
 }
 
 fn failure(is_refused: bool) -> Message {
@@ -69,9 +78,8 @@ fn failure(is_refused: bool) -> Message {
 }
 
 impl Cluster {
-    /// Starts a healthy cluster. The generators come first, then up to three distributors.
-    pub(crate) fn new(seed: u64, generators: usize) -> Self {
-        let mut cluster = Self {
+    pub(crate) fn empty(seed: u64) -> Self {
+        Self {
             random: SmallRng::seed_from_u64(seed),
             now_ms: 0,
             tick_ms: 100,
@@ -82,7 +90,16 @@ impl Cluster {
             loss: 0.0,
             max_delay_ms: 5,
             successors: BTreeMap::new(),
-        };
+            starts_on_old_voting: false,
+            forgotten: BTreeSet::new(),
+            logs: Logs::default(),
+        }
+    }
+
+    /// Starts a healthy cluster on the old voting. The generators come first, then up to three distributors.
+    pub(crate) fn new(seed: u64, generators: usize) -> Self {
+        let mut cluster = Self::empty(seed);
+        cluster.starts_on_old_voting = true;
         for node in 0..generators + cluster.random.random_range(0..=3) {
             cluster.join(node < generators);
         }
@@ -104,6 +121,8 @@ impl Cluster {
             },
             voting: None,
             disk: Stored::default(),
+            volume: 0,
+            lacks_log: false,
             phase: Phase::Running,
             is_retiring: false,
             disk_ms: 0,
@@ -124,7 +143,12 @@ impl Cluster {
         }
         (node.phase, node.started_ms) = (Phase::Running, self.now_ms);
         let clock_ms = (self.now_ms + node.clock_lead_ms) as i64;
-        node.voting = Some(Voting::new(node.own.clone(), node.disk.clone(), clock_ms));
+        let voting = node
+            .voting
+            .insert(Voting::new(node.own.clone(), node.disk.clone(), clock_ms));
+        if self.starts_on_old_voting {
+            voting.start_on_old_voting();
+        }
     }
 
     pub(crate) fn cut(&mut self, one: usize, other: usize) {
@@ -137,11 +161,19 @@ impl Cluster {
             phase: own.phase,
             is_retiring: own.is_retiring,
             proven_epoch: own.view.epoch(),
+            log: self.log_status(observer),
+            switch_to: self.requested_log(observer),
             ..Gossip::default()
         };
         for (index, node) in self.nodes.iter().enumerate() {
             let is_cut = self.cuts.contains(&(index, observer));
             if index == observer || is_cut && self.forgets {
+                continue;
+            }
+            if self.forgotten.contains(&index) {
+                gossip
+                    .forgotten
+                    .insert(node.own.id.clone(), node.own.incarnation);
                 continue;
             }
             if node.phase == Phase::Finished {
@@ -154,6 +186,7 @@ impl Cluster {
                 },
                 is_alive: node.voting.is_some() && !is_cut,
                 is_leaving: node.phase == Phase::Leaving,
+                lacks_log: node.lacks_log,
             });
         }
         gossip
@@ -172,7 +205,10 @@ impl Cluster {
         if !Arc::ptr_eq(&node.view, voting.view()) {
             node.view = Arc::clone(voting.view());
             if let Some(roster) = node.view.roster.clone() {
-                self.check(&roster);
+                match node.view.log {
+                    Some(log) => self.check_switch(&roster, log),
+                    None => self.check(&roster),
+                }
             }
         }
         Some(result)
@@ -213,7 +249,7 @@ impl Cluster {
     }
 
     /// Returns whether a quorum votes in an epoch, or could when it hears of it.
-    fn has_unsealed_quorum(&self, roster: &Roster) -> bool {
+    pub(crate) fn has_unsealed_quorum(&self, roster: &Roster) -> bool {
         let epoch = &roster.current;
         let mut voters = self.nodes.iter().filter(|node| {
             (node.view.epoch(), node.view.is_sealed) <= (epoch.number, false)
@@ -327,6 +363,7 @@ impl Cluster {
             for index in 0..self.nodes.len() {
                 let gossip = self.gossip(index);
                 self.step_and_send(index, |voting| voting.tick(&gossip));
+                self.tick_log(index);
                 let node = &self.nodes[index];
                 let ends = node.phase == Phase::Leaving
                     && node.voting.as_ref().is_some_and(|it| !it.is_needed());
@@ -402,6 +439,11 @@ impl Cluster {
     }
 
     pub(crate) fn heal(&mut self) {
+        self.end_faults();
+        self.assert_all_work();
+    }
+
+    pub(crate) fn end_faults(&mut self) {
         println!("{} ms: the faults end", self.now_ms);
         (self.cuts, self.loss, self.max_delay_ms) = (BTreeSet::new(), 0.0, 5);
         for node in 0..self.nodes.len() {
@@ -411,7 +453,6 @@ impl Cluster {
             }
         }
         self.run(12 * SECOND);
-        self.assert_all_work();
     }
 
     pub(crate) fn can_write(&self, node: usize) -> bool {

@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod cluster;
+mod log;
 
 use std::collections::BTreeSet;
 

@@ -56,6 +56,20 @@ impl Files {
         self.or_log(ROSTER, self.read(ROSTER))?
     }
 
+    /// Returns whether the directory has the states of a release without rosters. Those of later single processes have
+    /// `last-run` beside them.
+    pub(super) fn has_states_without_a_roster(&self) -> bool {
+        let states = self.directory.join("state");
+        let mut tenants = fs::read_dir(&states).into_iter().flatten().flatten();
+        !self.directory.join(ROSTER).exists()
+            && !states.join("last-run").exists()
+            && tenants.any(|it| {
+                ["home", "registry"]
+                    .iter()
+                    .any(|name| it.path().join(name).exists())
+            })
+    }
+
     pub(super) fn write_roster(&self, stored: &Stored) {
         self.or_log(ROSTER, self.write(ROSTER, stored));
     }
@@ -149,6 +163,7 @@ mod tests {
     fn every_version_of_the_files_is_read_whole_but_only_by_its_generator() {
         for (format, name) in [
             ("roster", ROSTER),
+            ("closed-roster", ROSTER),
             ("votes", VOTES),
             ("sample-bounds", BOUNDS),
         ] {

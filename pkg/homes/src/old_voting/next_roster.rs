@@ -3,22 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::limits::{EPOCH_DURATION, SEAT_TIME, VOTER_ABSENCE};
+use super::roster::{Epoch, Roster, compare_with_half};
 use super::seats::{self, Candidate, Standing};
-use super::{Phase, Status, Voting};
-use crate::limits::{EPOCH_DURATION, PATIENCE, SEAT_TIME, SETTLING, SILENCE, VOTER_ABSENCE};
-use crate::roster::{Epoch, NodeId, Roster, Voters, compare_with_half};
+use crate::limits::{PATIENCE, SETTLING, SILENCE};
+use crate::view::{NodeId, Voters};
+use crate::voting::{Phase, Status, Voting};
 
 impl Voting {
     /// Returns the roster of a new cluster, and the time for which that must stay possible.
     pub(super) fn first_roster(&self) -> Option<(Roster, Duration)> {
-        if self.stored.roster.is_some() || self.gossip.phase == Phase::Joining {
+        if self.stored.roster.is_some() || !self.uses_old_voting() {
             return None;
         }
-        // A generator that does not answer may have a roster.
-        let (reached, known) = (self.reached(|_| true), self.links.len() + 1);
-        let is_first = !self
-            .peers()
-            .any(|peer| peer.id < self.own.id && peer.phase != Phase::Joining);
+        let (delay, reached) = (self.founding_delay()?, self.reached(|_| true));
         let origin = self.now_ms.unsigned_abs();
         let roster = Roster {
             origin,
@@ -29,17 +27,12 @@ impl Voting {
             },
             ..Roster::default()
         };
-        let delay = if reached.len() == known {
-            SETTLING
-        } else {
-            SILENCE
-        };
-        (is_first && 2 * reached.len() > known).then_some((roster, delay))
+        Some((roster, delay))
     }
 
     /// Returns the roster that should follow, if it can be chosen, and the time for which it must stay needed.
     pub(super) fn next_roster(&self) -> Option<(Roster, Duration)> {
-        let roster = self.stored.roster.as_ref()?;
+        let roster = self.open_roster()?;
         let (current, forgotten) = (&roster.current, self.forgotten_voters());
         let mut possible = self.reached(|_| true);
         // Distributors get no regular heartbeats, so only a proposal can show which witnesses answer.
@@ -77,11 +70,13 @@ impl Voting {
             } else {
                 Duration::ZERO
             }
+        } else if let Some(last) = self.last_roster() {
+            return Some((last, Duration::ZERO));
         } else if self.peers().chain([&self.status]).any(is_sealed) {
             // A proposer may have stopped halfway. Sealed voters cannot vote on tenants until another roster is chosen.
             SETTLING
         } else if is_first && witnesses != roster.witnesses
-            || self.now >= self.epoch_since + EPOCH_DURATION
+            || self.now >= self.old.epoch_since + EPOCH_DURATION
         {
             PATIENCE
         } else {
@@ -107,32 +102,10 @@ impl Voting {
         })
     }
 
-    /// Returns whether other generators still need the votes of this one, which is about to stop.
-    pub fn is_needed(&self) -> bool {
-        let Some(roster) = self
-            .stored
-            .roster
-            .as_ref()
-            .filter(|_| self.status.has_quorum)
-        else {
-            return false;
-        };
-        let (current, is_voter) = (&roster.current, self.is_voter(&self.own.id));
-        let hands_seat_on = self.status.phase < Phase::Leaving
-            || self.next_voters(&current.voters, &self.forgotten_voters()) != current.voters;
-        // A voter that has just started may reach this one before the others. They would lose their tenants.
-        let staying = self.reached(|node| node.phase < Phase::Leaving);
-        let can_do_without = current.is_quorum(|id, _| staying.contains_key(id));
-        let relies_on_it = |peer: &Status| {
-            let reaches = |id: &str| id == peer.id || peer.reaches(id);
-            can_do_without && !current.is_quorum(|id, _| id != self.own.id && reaches(id))
-        };
-        let mut peers = self.peers().filter(|peer| peer.phase < Phase::Finished);
-        peers.any(|peer| {
-            let mut earlier_voters = roster.voters_since(peer.proven_epoch);
-            peer.proven_epoch < self.view.epoch() && earlier_voters.any(|id| *id == self.own.id)
-                || is_voter && (hands_seat_on || peer.phase == Phase::Leaving || relies_on_it(peer))
-        })
+    /// Returns whether a change of the voters is due; `None` unless the old voting is in force.
+    pub(crate) fn hands_old_seat_on(&self) -> Option<bool> {
+        let voters = &self.open_roster()?.current.voters;
+        Some(self.next_voters(voters, &self.forgotten_voters()) != *voters)
     }
 
     /// Returns the voters that should follow the `seated` ones.
@@ -217,7 +190,8 @@ impl Voting {
 
     /// Returns the voters that an operator has declared dead, and that show no sign of life.
     pub(super) fn forgotten_voters(&self) -> Vec<NodeId> {
-        let forgotten = self.stored.voters().filter(|(id, memory)| {
+        let voters = self.stored.roster.iter().flat_map(|it| &it.current.voters);
+        let forgotten = voters.filter(|(id, memory)| {
             self.is_forgotten(id) && self.gossip.forgotten.get(*id) >= Some(memory)
         });
         forgotten.map(|(id, _)| id.clone()).collect()

@@ -1,21 +1,16 @@
 //! The roster: the generators that vote, now and in recent epochs, and the quorums among them.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::MAX_EPOCHS;
+use super::PlannedLog;
+use super::limits::MAX_EPOCHS;
+use crate::view::{NodeId, Voters};
 
 /// How much later than the number of an epoch the samples of earlier ones can be, in milliseconds. Clocks differ, and
 /// the choice of an epoch takes time.
 const EPOCH_OVERLAP_MS: i64 = 5 * 60_000;
-
-/// The id of a node in the ring.
-pub type NodeId = String;
-
-/// Nodes with their *memory*: a number that changes when a node has lost its votes, as in a crash.
-pub type Voters = BTreeMap<NodeId, u64>;
 
 /// The voters between two changes of the roster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -39,6 +34,9 @@ pub struct Roster {
     pub earlier: Vec<Epoch>,
     /// The distributors that decide which half of the voters can choose the next roster.
     pub witnesses: Voters,
+    /// In the last roster: the log that follows it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_log: Option<PlannedLog>,
 }
 
 impl Epoch {
@@ -65,6 +63,7 @@ impl Roster {
             earlier: self.epochs().skip(expired).cloned().collect(),
             current,
             witnesses,
+            next_log: None,
         }
     }
 

@@ -8,23 +8,25 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Heartbeat, Status, StatusVersion, Voting};
-use crate::limits::{MAX_PROPOSAL_TIME, PATIENCE, PROPOSAL_DELAY};
-use crate::roster::{NodeId, Roster, Voters};
+use super::Roster;
+use super::limits::{MAX_PROPOSAL_TIME, PROPOSAL_DELAY};
+use crate::limits::PATIENCE;
+use crate::view::{NodeId, Voters};
+use crate::voting::{Heartbeat, Status, StatusVersion, Voting};
 
 /// A round and its proposer.
 type Ballot = (u64, NodeId);
 
 /// The votes of a node on the next roster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Acceptor {
+pub(crate) struct Acceptor {
     promised: Ballot,
     accepted: Option<(Ballot, Roster)>,
 }
 
 /// Asks to promise a ballot, or with a roster to accept that.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Motion {
+pub(crate) struct Motion {
     ballot: Ballot,
     roster: Option<Roster>,
 }
@@ -40,19 +42,19 @@ pub(super) struct Proposal {
 }
 
 impl Acceptor {
-    pub(super) fn is_sealed(&self) -> bool {
+    pub(crate) fn is_sealed(&self) -> bool {
         self.accepted.is_some()
     }
 }
 
 impl Voting {
-    pub(super) fn propose_if_needed(&mut self) {
+    pub(crate) fn propose_if_needed(&mut self) {
         let is_late = |proposal: &mut Proposal| self.now >= proposal.deadline;
-        if self.proposal.take_if(is_late).is_some() {
-            self.extra_patience =
-                (2 * self.extra_patience + PATIENCE).min(MAX_PROPOSAL_TIME - PATIENCE);
+        if self.old.proposal.take_if(is_late).is_some() {
+            self.old.extra_patience =
+                (2 * self.old.extra_patience + PATIENCE).min(MAX_PROPOSAL_TIME - PATIENCE);
         }
-        if self.proposal.is_some() {
+        if self.old.proposal.is_some() {
             return;
         }
         // Proposals at the same time would keep outbidding each other. So voters take turns, and others leave it to
@@ -61,24 +63,25 @@ impl Voting {
             self.is_voter(&self.own.id) || !self.peers().any(|peer| self.is_voter(&peer.id));
         let wanted = may_propose.then(|| self.first_roster().or_else(|| self.next_roster()));
         let Some((roster, delay)) = wanted.flatten() else {
-            (self.needs_change_since, self.extra_patience) = (None, Duration::ZERO);
+            (self.old.needs_change_since, self.old.extra_patience) = (None, Duration::ZERO);
             return;
         };
         let is_earlier = |peer: &&Status| {
             peer.id < self.own.id && self.is_voter(&peer.id) == self.is_voter(&self.own.id)
         };
         let rank = self.peers().filter(is_earlier).take(4).count();
-        let since = *self.needs_change_since.get_or_insert(self.now);
+        let since = *self.old.needs_change_since.get_or_insert(self.now);
         if self.now < since + delay + PROPOSAL_DELAY * rank as u32 {
             return;
         }
-        self.needs_change_since = None;
+        self.old.needs_change_since = None;
         // A new cluster has no voters to ask. If two first rosters arise, `adopt_if_better` keeps one.
         if self.stored.roster.is_none() {
             self.adopt(roster);
         } else {
-            self.highest_round = self.highest_round.max(self.stored.acceptor.promised.0) + 1;
-            let ballot = (self.highest_round, self.own.id.clone());
+            self.old.highest_round =
+                self.old.highest_round.max(self.stored.acceptor.promised.0) + 1;
+            let ballot = (self.old.highest_round, self.own.id.clone());
             self.put_to_vote(
                 Motion {
                     ballot,
@@ -104,11 +107,11 @@ impl Voting {
             };
             self.outbox.push((id.clone(), heartbeat));
         }
-        self.proposal = Some(Proposal {
+        self.old.proposal = Some(Proposal {
             motion,
             best,
             agreed: Voters::new(),
-            deadline: self.now + PATIENCE + self.extra_patience,
+            deadline: self.now + PATIENCE + self.old.extra_patience,
         });
     }
 
@@ -130,9 +133,9 @@ impl Voting {
         // round counts as taken, too.
         let (round, proposer) = &votes.promised;
         let taken = round.saturating_add(u64::from(*proposer != self.own.id));
-        self.highest_round = self.highest_round.max(taken);
+        self.old.highest_round = self.old.highest_round.max(taken);
         let forgotten = self.forgotten_voters();
-        let (Some(proposal), Some(roster)) = (&mut self.proposal, &self.stored.roster) else {
+        let (Some(proposal), Some(roster)) = (&mut self.old.proposal, &self.stored.roster) else {
             return;
         };
         let ballot = proposal.motion.ballot.clone();

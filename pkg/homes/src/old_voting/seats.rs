@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::limits::{MAX_VOTERS, MIN_VOTERS};
-use crate::roster::{NodeId, Voters};
+use super::limits::{MAX_VOTERS, MIN_VOTERS};
+use crate::view::{NodeId, Voters};
 
 /// A generator that votes or could vote.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{MAX_EPOCHS, SAMPLE_BOUND_STEP_MS};
+use super::limits::{MAX_EPOCHS, SAMPLE_BOUND_STEP_MS};
 
 /// An upper bound for the marks that a voter has accepted with some of its memories.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
