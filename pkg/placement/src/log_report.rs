@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub enum Agreement {
     /// The voting of 0.2.0.
     OldVoting,
-    /// The switch to the log has begun.
+    /// The old voting has ended, and the log has had no leader yet.
     Switching,
     /// The Raft log.
     Log,

@@ -50,9 +50,6 @@ pub struct NodeReport {
     /// The status of its replica of the log.
     #[serde(skip_serializing_if = "LogReport::is_empty")]
     pub log: LogReport,
-    /// Whether an operator has just asked it to switch the cluster to the log.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub requests_switch: bool,
     /// Whether it has a Kafka receiver that reaches any broker. During a rollout, some distributors have none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reads_kafka: bool,

@@ -11,7 +11,7 @@ use crate::api_client::{ApiClient, Request, Response};
 use crate::options::Output;
 use crate::text_table::printable;
 
-/// The longest wait. Generators give up a switch that takes longer.
+/// The longest wait. A request that has had no effect expires in this time.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

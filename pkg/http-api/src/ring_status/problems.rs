@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use api::ring::{Agreement, RingResponse};
+use api::ring::RingResponse;
 use model::{Clock, ClockState};
 use placement::NodeReport;
 use ring::{MemberStatus, Ring};
+
+use super::switch;
 
 /// The maximum number of rejected senders that are listed.
 const MAX_REJECTED: usize = 10;
@@ -59,10 +61,10 @@ pub(super) fn describe(ring: &Ring, members: &[MemberStatus]) -> Vec<String> {
 
 /// Returns a sentence for each problem of a cluster that uses the log.
 pub(super) fn of_log(cluster: &RingResponse) -> Vec<String> {
-    if cluster.agreement != Agreement::Log {
+    if !switch::has_begun(cluster) {
         return Vec::new();
     }
-    let old = super::switch::old_members(cluster).filter(|it| it.state != "dead");
+    let old = switch::old_members(cluster).filter(|it| it.state != "dead");
     let mut problems = Vec::from_iter(old.map(|it| {
         format!(
             "{} runs 0.2.0, which cannot take part in this cluster's Raft log; upgrade it",

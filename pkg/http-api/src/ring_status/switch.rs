@@ -61,6 +61,11 @@ pub(crate) fn is_due(cluster: &RingResponse) -> bool {
     cluster.agreement == Agreement::OldVoting && old_members(cluster).next().is_none()
 }
 
+/// Returns whether any generator has left the old voting, or has started on the log.
+pub(super) fn has_begun(cluster: &RingResponse) -> bool {
+    matches!(cluster.agreement, Agreement::Switching | Agreement::Log)
+}
+
 /// Returns the members of 0.2.0, including dead ones.
 pub(super) fn old_members(cluster: &RingResponse) -> impl Iterator<Item = &MemberSummary> {
     cluster
@@ -85,17 +90,14 @@ pub(super) fn agreement(reports: &Reports) -> Agreement {
 }
 
 fn progress(cluster: RingResponse, reports: &Reports) -> Result<SwitchResponse, SwitchError> {
-    // Once a generator uses the log, a refusal would wrongly suggest that the way back is open.
-    if !reports
-        .iter()
-        .any(|(_, it)| it.agreement == Some(Reported::Log))
-    {
+    // Once the old voting has ended, a refusal would wrongly suggest that the way back is open.
+    if !has_begun(&cluster) {
         let old = Vec::from_iter(old_members(&cluster).map(|it| it.id.as_str()));
         if !old.is_empty() {
             return Err(SwitchError::OldNodes(old.join(", ")));
         }
         let has_quorum = reports.iter().any(|(_, it)| it.has_quorum == Some(true));
-        if !has_quorum && cluster.agreement != Agreement::Switching {
+        if !has_quorum {
             return Err(SwitchError::NoQuorum);
         }
     }
@@ -121,7 +123,7 @@ mod tests {
 
     #[test]
     fn switch_is_refused_with_old_nodes_or_without_a_quorum_until_it_has_happened() {
-        let old_nodes = || Err(SwitchError::OldNodes("d1".to_owned()));
+        let old_nodes = Err(SwitchError::OldNodes("d1".to_owned()));
         for (name, protocols, has_quorum, version, want_due, want) in [
             (
                 "upgraded",
@@ -131,7 +133,7 @@ mod tests {
                 true,
                 Ok((false, 2)),
             ),
-            ("mixed", [OldVoting; 2], true, "0.2.0", false, old_nodes()),
+            ("mixed", [OldVoting; 2], true, "0.2.0", false, old_nodes),
             (
                 "no quorum",
                 [OldVoting; 2],
@@ -147,14 +149,6 @@ mod tests {
                 "0.3.0",
                 false,
                 Ok((false, 2)),
-            ),
-            (
-                "old node interrupts",
-                [Switching; 2],
-                true,
-                "0.2.0",
-                false,
-                old_nodes(),
             ),
             (
                 "half done",
