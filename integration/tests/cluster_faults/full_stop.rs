@@ -22,7 +22,7 @@ fn generator_with_an_empty_disk_starts_no_cluster_alone() -> anyhow::Result<()> 
         start([&mut g2]).await?;
         g1.ready().await?;
         d1.ready().await?;
-        stores_voters(&g1, &["g1", "g2"]).await?;
+        stores_voters(&g1, &["d1", "g1", "g2"]).await?;
 
         // The stored voters take precedence over the minimum.
         g2.stop().await?;
@@ -90,13 +90,13 @@ async fn stores_peers(generator: &Node, want: usize) -> anyhow::Result<()> {
     .await
 }
 
-/// Waits until `roster.json` has these voters. A generator writes it in the background, after it has logged them.
+/// Waits until these voters have flushed the whole log, and the generator has noted that it belongs to a cluster.
 async fn stores_voters(generator: &Node, want: &[&str]) -> anyhow::Result<()> {
-    eventually("the voters in roster.json", || async {
-        let text = fs::read_to_string(generator.directory().join("data/roster.json"))?;
-        let file: Value = serde_json::from_str(&text)?;
-        let voters = &file["content"]["roster"]["current"]["voters"];
-        ensure!(want.iter().all(|id| voters.get(*id).is_some()), "{text}");
+    generator.wait_for_ring("voters", want).await?;
+    let no_lag = Value::from_iter(want.iter().map(|id| (*id, 0)));
+    generator.wait_for_ring("lag", no_lag).await?;
+    eventually("roster.json", || async {
+        ensure!(generator.directory().join("data/roster.json").exists());
         Ok(())
     })
     .await

@@ -326,6 +326,9 @@ fn crash_of_all_nodes_keeps_usage_and_overdue_counts_and_is_reported() -> anyhow
         }
         let mut distributor = Node::start(fourth, Target::Distributor, &config).await?;
         distributor.wait_for_generators(3).await?;
+        distributor
+            .wait_for_ring("voters", ["g1", "g2", "g3"])
+            .await?;
         push(&distributor.otlp_http(), &spans(0)).await?;
         sum_reaches(&generators, "spanmill_usage_spans_total", 100.0).await?;
 

@@ -9,8 +9,8 @@ use spanmill_integration::{Node, Target};
 
 use super::{Id, Scenario};
 
-/// The size of a small disk. It has room for the space that the log reserves.
-const DISK_BYTES: u64 = 160 << 20;
+/// The size of a small disk.
+const DISK_BYTES: u64 = 32 << 20;
 
 impl Scenario {
     /// Takes all free space of a small disk.

@@ -10,7 +10,7 @@ use spanmill_integration::{Network, Node, eventually};
 
 use super::V0_2_0;
 use crate::cluster::promises::{
-    HOME_TENANTS, THREE, judge_continuous, recovers_all_spans, survives_crash,
+    HOME_TENANTS, THREE, judge_continuous, recovers_all_spans, run, survives_crash,
 };
 use crate::cluster::scenario::{Id, Layout, PROMISED_GAP, Scenario};
 
@@ -81,6 +81,31 @@ fn generators_of_a379b0d2_are_harmless_after_the_switch() -> anyhow::Result<()> 
             cluster.restart_with(id, "{}").await?;
         }
         recovers_all_spans(cluster).await
+    })
+}
+
+/// These are the steps in `docs/operators/upgrading.md`.
+#[test]
+fn stopped_cluster_leaves_the_log_for_a379b0d2() -> anyhow::Result<()> {
+    let previous = V0_2_0.program()?;
+    run(THREE, async |cluster, _| {
+        cluster.judge().await?;
+        for id in DISTRIBUTORS.iter().chain(GENERATORS) {
+            cluster.stop_node(id).await?;
+        }
+        for id in GENERATORS.iter().chain(DISTRIBUTORS) {
+            for file in ["raft-log", "roster.json", "votes.json"] {
+                // Not every node has all three.
+                let _ = std::fs::remove_file(cluster.nodes[id].directory().join("data").join(file));
+            }
+            cluster.node(id).set_program(&previous);
+            cluster.restart_with(id, "{}").await?;
+        }
+        cluster.wait_until_healthy().await?;
+        cluster.start_load(TENANTS).await?;
+        let verdict = cluster.judge().await?;
+        ensure!(verdict.is_complete(), "{verdict:?}");
+        Ok(())
     })
 }
 
