@@ -5,7 +5,7 @@ use std::sync::Arc;
 use block_storage::BlockStorageMetrics;
 use distributor::{DistributorMetrics, GeneratorClientMetrics};
 use forwarders::ForwarderMetrics;
-use generator::{GeneratorMetrics, HomeMetrics};
+use generator::{GeneratorMetrics, HomeMetrics, LogMetrics};
 use http_api::tenant_jobs::JobMetrics;
 use kafka::KafkaMetrics;
 use node::clock_monitor::ClockMetrics;
@@ -44,6 +44,7 @@ pub(crate) struct ComponentMetrics {
     pub(crate) generator_clients: GeneratorClientMetrics,
     pub(crate) generator: GeneratorMetrics,
     pub(crate) homes: HomeMetrics,
+    pub(crate) log: LogMetrics,
     pub(crate) node_pushes: NodePushMetrics,
     pub(crate) traffic: TrafficMetrics,
     pub(crate) remote_write: RemoteWriteMetrics,
@@ -71,6 +72,7 @@ impl ComponentMetrics {
             generator_clients: GeneratorClientMetrics::register(registry),
             generator: GeneratorMetrics::register(registry),
             homes: HomeMetrics::register(registry),
+            log: LogMetrics::register(registry),
             node_pushes: NodePushMetrics::register(registry),
             traffic: TrafficMetrics::register(registry),
             remote_write: RemoteWriteMetrics::register(registry),

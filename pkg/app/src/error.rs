@@ -36,6 +36,9 @@ pub enum StartError {
     /// The node cannot join the cluster.
     #[error(transparent)]
     Ring(#[from] ring::StartRingError),
+    /// The thread of the replicated log cannot be started.
+    #[error("cannot start the replicated log; check the limits on threads and open files")]
+    Log(#[source] io::Error),
     /// TLS for connections to generators cannot be set up.
     #[error("metrics_generator_client.grpc_client_config")]
     GeneratorClient(#[source] node_client::ClientTlsError),
@@ -73,6 +76,7 @@ impl StartError {
             | Self::BlockStorage(_)
             | Self::Node(_)
             | Self::Ring(_)
+            | Self::Log(_)
             | Self::Ports(_)
             | Self::Signals(_)
             | Self::Runtime(_) => 1,

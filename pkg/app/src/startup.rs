@@ -127,6 +127,7 @@ fn begin_joining(
         }
         Mode::WithoutGenerator(cluster) => {
             enter_stage();
+            cluster.offer_witness(&common.background);
             Mode::WithoutGenerator(cluster)
         }
         Mode::ClusterGenerator(member, ()) => {

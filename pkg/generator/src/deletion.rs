@@ -11,7 +11,7 @@ use crate::collection::CollectionKind;
 use crate::homes::Homes;
 use crate::tenants::Tenants;
 use crate::tenants::instance::Instance;
-use crate::time::{CorrectedTime, WallTime};
+use crate::time::{CorrectedTime, TenantTime, WallTime};
 
 /// How often a deletion checks whether the instance is still in use.
 const IN_USE_CHECK_INTERVAL: Duration = Duration::from_millis(5);
@@ -120,18 +120,24 @@ impl TenantDeletion {
         let Some(instance) = instance else {
             if self.homes.is_some() {
                 // A copy may still arrive, and must not be continued.
-                self.tenants
-                    .note_deletion(&self.tenant, self.deleted_until(), None);
+                self.record(None);
             }
             return Ok(None);
         };
         // No generator continues these counts, so they need no safe state.
         instance.usage.publish(&instance.usage.take());
         let collected = instance.collect(CollectionKind::Deletion);
-        let last_sample = Some(instance.collector.last_sample());
-        self.tenants
-            .note_deletion(&self.tenant, self.deleted_until(), last_sample);
+        self.record(Some(instance.collector.last_sample()));
         Ok(Some(collected.map_or(0, |it| it.ended)))
+    }
+
+    /// Keeps the tenant's earlier states from continuing, here and through the log on all other generators.
+    fn record(&self, last_sample: Option<TenantTime>) {
+        let until = self.deleted_until();
+        self.tenants.note_deletion(&self.tenant, until, last_sample);
+        if let Some(homes) = &self.homes {
+            homes.end_version(&self.tenant, until);
+        }
     }
 
     /// Rejects the deletion of series without a quorum. Their home may have a successor, so it must not write, and
@@ -187,7 +193,6 @@ mod tests {
     use super::*;
     use crate::Generator;
     use crate::tenants::instance::tests::dependencies;
-    use crate::time::TenantTime;
 
     #[test]
     fn late_deletion_keeps_the_states_of_the_next_series() {

@@ -4,10 +4,11 @@
 //! send increments to the home. docs/internals/home-protocol.md has the rules.
 //!
 //! This module does no I/O over the network and has no timers. Its caller reports the ring with
-//! [`Homes::tick`], sends the [`Call`]s, and passes on the calls of other generators.
+//! [`Homes::tick`], sends the [`Call`]s, and passes on the calls of other generators and the [`LogAnswers`].
 
 mod awaited;
 mod calls;
+mod commands;
 mod copy_patches;
 mod entries;
 mod entry;
@@ -39,6 +40,8 @@ use telemetry::LogThrottle;
 use self::awaited::Awaited;
 use self::calls::Outbox;
 pub use self::calls::{AnswerError, Call, Unsendable};
+use self::commands::Commands;
+pub use self::commands::LogAnswers;
 use self::entries::{Entries, EntryList, Totals};
 use self::entry::Entry;
 use self::lock_waits::LockWaits;
@@ -48,13 +51,14 @@ pub use self::metrics::HomeMetrics;
 use self::move_permits::MovePermits;
 pub(crate) use self::throttle::Work;
 pub use self::throttle::{TICK, Throttle};
-pub use self::voter::{Observation, Voter};
+pub use self::voter::{LogMetrics, Observation, Voter};
 use crate::collection::CollectionKind;
 use crate::dependencies::Dependencies;
 use crate::tenant_threads::TenantThreads;
 use crate::tenants::Tenants;
 use crate::tenants::outlet::Outlet;
 use crate::tenants::round::SafeState;
+use crate::time::CorrectedTime;
 
 /// How long counts may wait for a home before that is reported.
 const LONG_WAIT: Duration = Duration::from_secs(10);
@@ -94,6 +98,7 @@ struct HomeState {
     /// The value of [`Tenants::changes`] at the last tick.
     seen_instances: AtomicU64,
     outbox: Outbox,
+    commands: Commands,
     moves: MovePermits,
     spills: spill::Writer,
     memory: Memory,
@@ -111,6 +116,7 @@ struct HomeState {
     dropped_log: LogThrottle,
     rejection_log: LogThrottle,
     waiting_log: LogThrottle,
+    full_table_log: LogThrottle,
     pin_log: LogThrottle,
 }
 
@@ -134,6 +140,7 @@ impl Homes {
             lock_waits: LockWaits::default(),
             seen_instances: AtomicU64::new(0),
             outbox: Outbox::default(),
+            commands: Commands::default(),
             moves: MovePermits::default(),
             spills: spill::Writer::default(),
             memory: Memory::default(),
@@ -147,6 +154,7 @@ impl Homes {
             dropped_log: LogThrottle::new(LOG_INTERVAL),
             rejection_log: LogThrottle::new(LOG_INTERVAL),
             waiting_log: LogThrottle::new(LOG_INTERVAL),
+            full_table_log: LogThrottle::new(LOG_INTERVAL),
             pin_log: LogThrottle::new(SETTING_LOG_INTERVAL),
         });
         Self { tenants, state }
@@ -183,7 +191,8 @@ impl Homes {
         }
         let voter = &self.state.voter;
         let (view, placement, time) = (voter.view(), self.state.placement.load(), voter.time(now));
-        self.state.entries.sweep(&view);
+        let now_ms = self.tenants.corrected_time().ms();
+        self.state.entries.sweep(&view, now_ms);
         let until = match have_instances_changed {
             true => Duration::MAX,
             false => time,
@@ -207,7 +216,10 @@ impl Homes {
                 if let Some(mut entry) = entry.try_lock().filter(|entry| !entry.is_removed)
                     && !entry.tick(&homes, &tenant, now)
                 {
-                    homes.state.entries.remove(&tenant, &mut entry, &view);
+                    homes
+                        .state
+                        .entries
+                        .remove(&tenant, &mut entry, &view, now_ms);
                 }
             })
         });
@@ -299,7 +311,7 @@ impl Homes {
     ) {
         self.with_entry(tenant, |entry| {
             if entry.machine.is_home() && self.has_quorum() {
-                entry.series.scrapes.push(sender);
+                entry.series.add_scrape(sender);
                 entry.step(self, tenant, now, |step| step.collect(None));
             }
         });
@@ -370,6 +382,12 @@ impl Homes {
             entry.forget(self, tenant);
             self.set_waiting(tenant, false);
         }
+    }
+
+    /// Begins to end the version of a deleted tenant in the log, so that no state from before `deleted` can continue.
+    /// Each generator does that, because the home may be down. Ticks retry it.
+    pub(crate) fn end_version(&self, tenant: &TenantId, deleted: CorrectedTime) {
+        self.with_entry(tenant, |entry| entry.note_deletion(self, tenant, deleted));
     }
 
     /// Returns the load of tenants with series, or with pushes in the time `elapsed` since the last call.
@@ -450,6 +468,11 @@ impl Homes {
 }
 
 impl HomeState {
+    /// Returns the number of requests and commands since the start.
+    fn sent(&self) -> u64 {
+        self.outbox.total() + self.commands.total()
+    }
+
     fn next_sequence(&self) -> u64 {
         self.sequence.fetch_add(1, Ordering::Relaxed) + 1
     }

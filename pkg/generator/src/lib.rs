@@ -38,8 +38,8 @@ mod time;
 mod usage;
 
 pub use self::homes::{
-    AnswerError, Call, HomeMetrics, Homes, MemoryUse, Observation, Reservation, TICK, Throttle,
-    Unsendable, Voter, shard_settings,
+    AnswerError, Call, HomeMetrics, Homes, LogAnswers, LogMetrics, MemoryUse, Observation,
+    Reservation, TICK, Throttle, Unsendable, Voter, shard_settings,
 };
 pub use deletion::{TenantDeletion, TenantDeletionError};
 pub use dependencies::Dependencies;

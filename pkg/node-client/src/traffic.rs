@@ -23,6 +23,8 @@ pub enum Purpose {
     PushRecords,
     /// Copies, increments, votes and the states of tenants that move.
     Homes,
+    /// Proposals, entries, snapshots and elections of the replicated log.
+    Log,
     /// Heartbeats, and tests of connections.
     Heartbeats,
     /// Undelivered samples of a generator that stops.
@@ -48,11 +50,13 @@ pub(crate) struct CountedStream {
 }
 
 impl Purpose {
-    /// Returns whether its requests gain from compression. The others are short, or consist of hashes.
+    /// Returns whether its requests gain from compression. The others are short, consist of hashes, or mix tenants.
     pub(crate) fn is_compressible(self) -> bool {
         match self {
             Self::Pushes | Self::Homes | Self::Samples | Self::Kafka => true,
-            Self::PushRecords | Self::Heartbeats | Self::Scrapes | Self::Queries => false,
+            Self::PushRecords | Self::Log | Self::Heartbeats | Self::Scrapes | Self::Queries => {
+                false
+            }
         }
     }
 }

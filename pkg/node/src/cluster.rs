@@ -8,6 +8,8 @@ mod edge_rebalancer;
 mod health_checks;
 mod heartbeats;
 mod home_calls;
+mod log_calls;
+mod log_replica;
 mod node_connections;
 mod node_reporter;
 mod peer_overrides;
@@ -22,7 +24,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use distributor::{DistributorMetrics, GeneratorClients, Limits, PushHistory};
-use generator::{Homes, Voter};
+use generator::{Homes, LogMetrics, Voter};
 use model::ClusterSeed;
 use node_client::NodeClient;
 use placement::{MemberState, Role};
@@ -35,6 +37,8 @@ pub use self::crash_loop::{record_planned_stop, record_start};
 pub use self::edge_rebalancer::EdgeRebalancer;
 pub use self::heartbeats::HEARTBEAT;
 pub use self::home_calls::{EXCHANGE, HomeCalls};
+pub use self::log_calls::LOG_CALL;
+pub use self::log_replica::{remove_log, start_log};
 pub use self::node_connections::NodeConnections;
 use self::node_reporter::NodeReporter;
 pub use self::peer_overrides::PeerOverrides;
@@ -83,8 +87,10 @@ pub struct Cluster {
     pub connections: NodeConnections,
     /// The nodes that may have data of each tenant.
     pub directory: TenantDirectory,
-    /// Its part in the roster of voters.
+    /// Its part in the agreement on homes, with its replica of the log.
     pub voter: Voter,
+    /// The metrics of that replica.
+    pub log_metrics: LogMetrics,
     /// The duration of a gossip round.
     pub gossip_interval: Duration,
     /// The identity of this node as it was at the start.
@@ -130,7 +136,7 @@ impl Cluster {
         if role.generates() {
             self.ring.set_state(MemberState::Active);
         }
-        // This follows the change of state, because a joining generator forms no first roster.
+        // This follows the change of state, because a joining generator founds no cluster.
         if role == Role::Generator && self.ring.has_installation() {
             self.until_quorum(readiness).await;
         }

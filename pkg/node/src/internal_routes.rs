@@ -6,13 +6,13 @@
 use server::Route;
 use strum::VariantArray as _;
 
-use crate::cluster::{COUNT_RECORDS, EXCHANGE, HEARTBEAT};
+use crate::cluster::{COUNT_RECORDS, EXCHANGE, HEARTBEAT, LOG_CALL};
 use crate::rpc::{NodeMethod, node_route};
 use crate::{push_services, scrape_endpoint};
 
 /// Lists the routes. Those for spans come first, because the list is searched in order.
 pub fn declared_routes() -> Vec<Route> {
-    let paths = [COUNT_RECORDS, EXCHANGE, HEARTBEAT]
+    let paths = [COUNT_RECORDS, EXCHANGE, HEARTBEAT, LOG_CALL]
         .into_iter()
         .chain(NodeMethod::VARIANTS.iter().map(|method| method.path()));
     let mut routes = push_services::declared_routes();

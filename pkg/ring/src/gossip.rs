@@ -16,7 +16,7 @@ use chitchat::{
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use self::advertised_state::{AdvertisedState, FORGET, GRPC};
+use self::advertised_state::{AdvertisedState, FORGET, GRPC, LOG};
 pub use self::datagram_socket::DatagramSocket;
 use self::encrypted_transport::EncryptedTransport;
 use self::failure_detector::{FailureDetector, IncarnationId};
@@ -276,8 +276,10 @@ impl Gossip {
 /// Publishes the state of this node.
 fn publish(chitchat: &mut Chitchat, state: &AdvertisedState, gate: &VersionGate) {
     let (own, keys) = (chitchat.self_node_state(), gate.keys(state));
-    if !keys.contains_key(GRPC) && own.get(GRPC).is_some() {
-        own.delete(GRPC);
+    for key in [GRPC, LOG] {
+        if !keys.contains_key(key) && own.get(key).is_some() {
+            own.delete(key);
+        }
     }
     for (key, value) in keys {
         set(own, key, &value);

@@ -25,5 +25,6 @@ pub use metrics::RingMetrics;
 pub use node_file::{Node, NodeFileError};
 pub use peers::Isolation;
 pub use protocol_versions::ProtocolVersions;
+pub use ring::log_gossip::LogGossip;
 pub use ring::{ForgetError, FormerGenerator, Identity, Ring, StartRingError};
 pub use ring_view::{RingView, shares};

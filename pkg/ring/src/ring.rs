@@ -36,6 +36,7 @@ use crate::time;
 
 mod diagnostics;
 mod former_generators;
+pub(crate) mod log_gossip;
 mod reports;
 mod summary;
 
@@ -98,6 +99,7 @@ struct OwnState {
     lifecycler: Lifecycler,
     load: f64,
     announcement: Arc<str>,
+    log: log_gossip::OwnLogGossip,
     /// Whether this node will not start again.
     is_removed: bool,
     /// The dead nodes that an operator asked this node to forget: their last incarnation, and the
@@ -194,6 +196,7 @@ impl Ring {
                 lifecycler: Lifecycler::new(identity.role, now),
                 load: 0.0,
                 announcement: Arc::default(),
+                log: log_gossip::OwnLogGossip::default(),
                 is_removed: false,
                 forgotten: BTreeMap::new(),
                 duplicate: None,
@@ -250,8 +253,7 @@ impl Ring {
         &self.0.identity
     }
 
-    /// Sets the state of this node. A generator that becomes active gets its tokens in steps,
-    /// within three seconds.
+    /// Sets the state of this node. A generator that becomes active gets its tokens in steps, within three seconds.
     pub fn set_state(&self, state: MemberState) {
         self.change_lifecycle(|lifecycler, now| lifecycler.set_state(state, now));
     }
@@ -285,8 +287,7 @@ impl Ring {
         self.0.own.lock().load = (load * 100.0).round() / 100.0;
     }
 
-    /// Returns the state that this node advertises, and the number of tokens for which it accepts
-    /// spans.
+    /// Returns the state that this node advertises, and the number of tokens for which it accepts spans.
     pub fn state(&self) -> (MemberState, u16) {
         self.0.own.lock().lifecycler.at(time::now())
     }
@@ -304,8 +305,7 @@ impl Ring {
     /// Returns the number of distributors that accept spans from clients, at least 1. Cluster-wide
     /// limits are divided by it.
     pub fn live_distributors(&self) -> usize {
-        // A read-only node with both roles still accepts spans as a distributor, for other
-        // generators.
+        // A read-only node with both roles still accepts spans as a distributor, for other generators.
         let accepts_spans = |state| matches!(state, MemberState::Active | MemberState::ReadOnly);
         let is_one = |member: &Member| {
             member.is_alive && member.role.distributes() && accepts_spans(member.state)
@@ -414,6 +414,7 @@ impl Shared {
             settings_digest: self.settings.lock().digest,
             change_notice,
             announcement: Arc::clone(&own.announcement),
+            log: own.log.at(now),
             report: self.reports.lock().own(),
             has_left: false,
             is_removed: own.is_removed,

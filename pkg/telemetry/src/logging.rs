@@ -46,6 +46,10 @@ pub const LEVEL_CHANGES: &str = "spanmill::log_level";
 /// The prefix of the targets of all of spanmill's crates.
 pub const OWN_TARGETS: &str = "spanmill";
 
+/// A library that is silent unless the filter names it. It logs each failed call as an error, and knows nodes only by
+/// numbers. The crate `consensus` logs what an operator needs.
+const RAFT_TARGET: &str = "openraft";
+
 /// The filter of the process's logger.
 static FILTER: OnceLock<Filter> = OnceLock::new();
 
@@ -173,6 +177,9 @@ fn combine(directives: &str, levels: &[(&str, LevelFilter)]) -> EnvFilter {
             .iter()
             .map(|(target, level)| format!("{target}={level}")),
     );
+    if !all.iter().any(|it| it.starts_with(RAFT_TARGET)) {
+        all.push(format!("{RAFT_TARGET}=off"));
+    }
     all.push(format!("{LEVEL_CHANGES}=info"));
     EnvFilter::builder().parse_lossy(all.join(","))
 }

@@ -219,6 +219,8 @@ impl Routes<'_> {
         }
         if let Some(cluster) = &self.services.cluster {
             router = router.merge(once_restored(cluster.heartbeat_routes(nodes.clone())));
+            // Served from the start, so that a voter is not missing while it restores its tenants.
+            router = router.merge(cluster.log_routes(nodes.clone()));
             let layers = self.stored_layers.clone();
             router = router.merge(PeerOverrides::routes(layers, nodes.clone()));
             if self.distributor.is_some() {

@@ -7,6 +7,7 @@ use std::{fs, io};
 use document_store::config::Backend;
 use lifecycle::durable_files;
 use node::GeneratorRole;
+use node::cluster::remove_log;
 use overrides::OVERRIDES_DIR;
 use remote_write::RemoteWrite;
 use ring::Node;
@@ -41,6 +42,7 @@ impl Process {
                                             warnings above, or delete its data directory to give that data up");
                 return Ok(());
             }
+            remove_log(&storage)?;
             Node::forget(&storage)?;
             // The next process with this data directory is a new node.
             if let Some(operator_commands) = operator_commands {

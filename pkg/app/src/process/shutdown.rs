@@ -46,6 +46,9 @@ const EDGE_TRANSFER_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for other generators to confirm the last copies and increments, and to get this one's last votes.
 const LAST_CALLS_LIMIT: Duration = Duration::from_secs(15);
 
+/// Time limit for the voters to replace a distributor that is their witness.
+const WITNESS_LIMIT: Duration = Duration::from_secs(3);
+
 /// Part of the deadline that is reserved for closing the last listeners.
 const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
@@ -80,6 +83,11 @@ impl Process {
                 .home_calls
                 .hand_over(&member.role.remote_write, for_delivery, left() / 6)
                 .await;
+        } else if let Mode::WithoutGenerator(cluster) = &self.mode {
+            // This comes first, because the internal listener can share its port with the intake.
+            cluster
+                .hand_over_witness(WITNESS_LIMIT.min(left() / 6))
+                .await;
         }
         self.close_intake().await;
         if let Mode::ClusterGenerator(_, tasks) = &self.mode {
@@ -92,6 +100,10 @@ impl Process {
         self.groups.forwarding.shutdown.trigger();
         if let Mode::ClusterGenerator(_, tasks) = &self.mode {
             self.make_last_calls(tasks, before_closing).await;
+        }
+        if let Some(cluster) = self.mode.cluster() {
+            // This also ends the calls that wait for a commit, and would keep the listener open.
+            cluster.stop_log(before_closing().min(CLOSE_LIMIT)).await;
         }
         self.groups.voting.shutdown.trigger();
         self.groups.voting.tasks.join(CLOSE_LIMIT).await;

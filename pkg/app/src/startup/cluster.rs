@@ -10,7 +10,7 @@ use distributor::GeneratorClients;
 use generator::Voter;
 use model::{Clock, TenantId};
 use node::ShutdownGroup;
-use node::cluster::{Cluster, NodeConnections, TenantDirectory, record_start};
+use node::cluster::{Cluster, NodeConnections, TenantDirectory, record_start, start_log};
 use node_client::{NodeClient, Purpose};
 use overrides::Overrides;
 use placement::Role;
@@ -25,7 +25,7 @@ use crate::config::{AppConfig, Target, host_name};
 use crate::error::StartError;
 use crate::version;
 
-/// The file in which a generator stores the voters of its cluster (docs/internals/formats.md).
+/// The file in which a generator names the log or the old voters of its cluster (docs/internals/formats.md).
 const ROSTER_FILE: &str = "roster.json";
 
 /// The warning for a configuration that works in Go programs, where `0.0.0.0` includes IPv6.
@@ -95,13 +95,19 @@ pub(crate) async fn join(
         zone: ring_config.instance_availability_zone.clone(),
         is_generator: config.target.generates(),
     };
-    let voter = Voter::open(own, &config.storage.path, clock.clone(), Instant::now());
     let is_open = !settings.bind.ip().is_loopback();
     let gossip = settings.bind;
     let of_ring = metrics.ring.clone();
     // Read before gossip starts, so that the others get the announcement when they first hear of this node.
     let saved = saved_tenants(config);
-    let ring = Ring::start(settings, identity, clock, of_ring, &background.tasks).await?;
+    let ring = Ring::start(
+        settings,
+        identity,
+        clock.clone(),
+        of_ring,
+        &background.tasks,
+    )
+    .await?;
     let directory = TenantDirectory::start(
         ring.clone(),
         overrides.clone(),
@@ -151,13 +157,15 @@ pub(crate) async fn join(
         tasks,
         shutdown,
     );
+    let log = start_log(&ring, &node_client, &config.storage.path).map_err(StartError::Log)?;
     Ok(Cluster {
         node_client,
         clients,
         push_history: distributor::PushHistory::default(),
         connections: NodeConnections::new(Purpose::Queries),
         directory,
-        voter,
+        voter: Voter::open(own, &config.storage.path, clock, log, Instant::now()),
+        log_metrics: metrics.log.clone(),
         node,
         ring,
         seed: ring_config.cluster_seed(label),

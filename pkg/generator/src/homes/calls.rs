@@ -24,7 +24,7 @@ use super::{Homes, copy_patches, shared_targets, wire};
 use crate::state::pieces::{self, LARGE_BYTES};
 
 /// The number of requests in a call, and the size at which it gets no more.
-const MAX_REQUESTS: usize = 128;
+pub(super) const MAX_REQUESTS: usize = 128;
 const FULL_CALL_BYTES: usize = 1 << 20;
 
 /// The speed that timeouts allow for encoding, sending or restoring a state, in bytes per second.

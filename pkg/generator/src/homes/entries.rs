@@ -1,7 +1,7 @@
 //! The table of a generator's tenants. Only those that it works for have an [`Entry`], which ticks visit
 //! unless it rests.
 //!
-//! A voter knows all tenants of the cluster. Between two requests, each of the others is only a row with its votes.
+//! Between two requests, each other tenant that it has heard of is only a row with its term, receipts and old votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -13,6 +13,9 @@ use parking_lot::{Mutex, RwLock};
 use placement::Placement;
 
 use super::entry::Entry;
+
+/// The time between two searches for obsolete rows, in milliseconds.
+const SWEEP_INTERVAL_MS: i64 = 60 * 60_000;
 
 /// The tenants of a generator. A thread may hold an entry while it locks the table, but never the reverse.
 #[derive(Debug, Default)]
@@ -39,8 +42,8 @@ struct Tables {
     resting: Totals,
     view: Weak<View>,
     placement: Weak<Placement>,
-    /// The epoch in which obsolete rows were last deleted.
-    swept_epoch: u64,
+    /// The epoch and the interval in which obsolete rows were last deleted.
+    swept: (u64, i64),
 }
 
 #[derive(Debug)]
@@ -113,11 +116,12 @@ impl Entries {
         self.rest(tenant, Duration::ZERO, Totals::default());
     }
 
-    /// Replaces the locked entry of a tenant by a row, unless no proof depends on its votes.
-    pub(super) fn remove(&self, tenant: &TenantId, entry: &mut Entry, view: &View) {
+    /// Replaces the locked entry of a tenant by a row, unless that would be obsolete.
+    pub(super) fn remove(&self, tenant: &TenantId, entry: &mut Entry, view: &View, now_ms: i64) {
         // A thread that waits for the lock sees this, and looks the tenant up again.
         entry.is_removed = true;
-        let row = (!entry.machine.is_obsolete(view)).then(|| Box::new(entry.machine.clone()));
+        let row =
+            (!entry.machine.is_obsolete(view, now_ms)).then(|| Box::new(entry.machine.clone()));
         let mut tables = self.0.write();
         tables.schedule(tenant, Duration::ZERO, Totals::default());
         tables.visits.remove(&(Duration::ZERO, tenant.clone()));
@@ -125,11 +129,12 @@ impl Entries {
         tables.rows.extend(row.map(|row| (tenant.clone(), row)));
     }
 
-    /// Deletes obsolete rows. Only a new epoch makes any.
-    pub(super) fn sweep(&self, view: &View) {
+    /// Deletes obsolete rows, if that is due.
+    pub(super) fn sweep(&self, view: &View, now_ms: i64) {
         let mut tables = self.0.write();
-        if std::mem::replace(&mut tables.swept_epoch, view.epoch()) != view.epoch() {
-            tables.rows.retain(|_, row| !row.is_obsolete(view));
+        let period = (view.epoch(), now_ms / SWEEP_INTERVAL_MS);
+        if std::mem::replace(&mut tables.swept, period) != period {
+            tables.rows.retain(|_, row| !row.is_obsolete(view, now_ms));
         }
     }
 
@@ -222,12 +227,17 @@ mod tests {
         let vote: Vote = serde_json::from_value(vote).unwrap();
         *entries.get_or_add(&tenant).lock().machine.vote_mut() = vote.clone();
         for _ in 0..2 {
-            entries.remove(&tenant, &mut entries.get_or_add(&tenant).lock(), &view(1));
-            entries.sweep(&view(1));
+            entries.remove(
+                &tenant,
+                &mut entries.get_or_add(&tenant).lock(),
+                &view(1),
+                0,
+            );
+            entries.sweep(&view(1), 0);
             assert!(entries.all().is_empty());
             assert_eq!(entries.votes(), [("a".to_owned(), vote.clone())].into());
         }
-        entries.sweep(&view(2));
+        entries.sweep(&view(2), 0);
         assert_eq!(entries.votes(), BTreeMap::new());
     }
 }

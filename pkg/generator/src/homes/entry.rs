@@ -12,6 +12,7 @@ use super::series_host::{Series, SeriesHost};
 use super::spill::Spill;
 use super::{Homes, Work, shard_settings};
 use crate::state::pieces::LARGE_BYTES;
+use crate::time::CorrectedTime;
 
 /// How often a tenant that rests is visited. Its settings may have changed, or its copy may have expired.
 const ORDER_INTERVAL: Duration = Duration::from_secs(2);
@@ -24,6 +25,8 @@ pub(super) struct Entry {
     pub(super) machine: Tenant,
     pub(super) series: Series,
     pub(super) spill: Spill,
+    /// The time of a deletion that the next step passes to the state machine.
+    deleted: Option<CorrectedTime>,
     /// Whether it is no longer in the map of tenants.
     pub(super) is_removed: bool,
     /// Whether the last step was a tick that left nothing to do. Then ticks skip the tenant for a while.
@@ -74,7 +77,8 @@ impl Entry {
     /// Does what is due. Returns whether the generator does more for the tenant than to vote.
     pub(super) fn tick(&mut self, homes: &Homes, tenant: &TenantId, now: Instant) -> bool {
         let has_instance = homes.tenants.get(tenant).is_some();
-        if !has_instance && !self.machine.is_involved() && !self.series.memory.is_short() {
+        let is_involved = self.machine.is_involved() || self.deleted.is_some();
+        if !has_instance && !is_involved && !self.series.memory.is_short() {
             return self.spill.has_file();
         }
         // A candidate must repeat its claims before its patience ends, or counters reset. A stop has a deadline.
@@ -84,18 +88,19 @@ impl Entry {
             return true;
         }
         self.last_turn = Some(now);
-        let requests = homes.state.outbox.total();
+        let requests = homes.state.sent();
         self.is_quiet = self.step(homes, tenant, now, |step| {
             step.tick();
             // Pushes give a helper counts without a step.
             step.is_quiet() && has_instance == step.tenant.is_home()
         });
         // Requests of other threads can count, too, which only makes the limit a little lower.
-        if is_limited && homes.state.outbox.total() != requests {
+        if is_limited && homes.state.sent() != requests {
             homes.throttle().charge(Work::Requests);
         }
         has_instance
             || self.machine.is_involved()
+            || self.deleted.is_some()
             || self.series.memory.is_short()
             || self.spill.has_file()
     }
@@ -179,6 +184,10 @@ impl Entry {
         if has_ended {
             step.step_down(None);
         }
+        // Just after a start, the generator does not know yet whether its cluster has a log.
+        if let Some(deleted) = self.deleted.take_if(|_| view.epoch() != 0) {
+            step.end_version(deleted.ms());
+        }
         let result = run(&mut step);
         let knows_home = step.knows_home();
         host.update_spill(&self.machine, knows_home);
@@ -194,6 +203,17 @@ impl Entry {
     pub(super) fn need_home(&mut self, homes: &Homes, tenant: &TenantId) -> Option<NodeId> {
         self.wake(homes, tenant);
         self.machine.need_home().cloned()
+    }
+
+    /// Makes the next step end the tenant's version in the log.
+    pub(super) fn note_deletion(
+        &mut self,
+        homes: &Homes,
+        tenant: &TenantId,
+        deleted: CorrectedTime,
+    ) {
+        self.wake(homes, tenant);
+        self.deleted = self.deleted.max(Some(deleted));
     }
 
     /// Deletes all counts.

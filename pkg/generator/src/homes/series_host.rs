@@ -31,11 +31,14 @@ use crate::time::CorrectedTime;
 /// The most collections in a final state.
 const MAX_UNWRITTEN: usize = 6;
 
+/// The most scrapes that wait for a round. While the voters cannot flush, scrapers give up and return for hours.
+const MAX_SCRAPES: usize = 256;
+
 /// The state of the host between steps.
 #[derive(Debug, Default)]
 pub(super) struct Series {
     /// Scrapes that wait for the next round.
-    pub(super) scrapes: Vec<mpsc::SyncSender<SafeState>>,
+    scrapes: Vec<mpsc::SyncSender<SafeState>>,
     held: Option<Box<Held>>,
     collected: Option<Box<CollectedState>>,
     /// The samples of rounds that were given up, also by a former home, oldest first. The next round has them.
@@ -76,6 +79,14 @@ pub(super) struct SeriesHost<'a> {
 }
 
 impl Series {
+    /// Adds a scrape to the next round. If there are too many, the oldest one fails.
+    pub(super) fn add_scrape(&mut self, sender: mpsc::SyncSender<SafeState>) {
+        if self.scrapes.len() == MAX_SCRAPES {
+            self.scrapes.remove(0);
+        }
+        self.scrapes.push(sender);
+    }
+
     /// Gives up the round that waits for a quorum. Its scrapes fail, and its samples wait for the next one.
     pub(super) fn end_round(&mut self) {
         self.scrapes.clear();
@@ -256,6 +267,10 @@ impl Host for SeriesHost<'_> {
             .state
             .outbox
             .add(to, self.tenant, request, ticket, self.series.state_bytes);
+    }
+
+    fn propose(&mut self, term: u64, operation: consensus::Operation, number: u64) {
+        self.submit(term, operation, number);
     }
 
     fn become_home(&mut self, state: Option<&Bytes>, after_ms: i64) -> Option<bool> {

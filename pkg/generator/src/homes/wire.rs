@@ -19,7 +19,7 @@ use super::copy_patches;
 use crate::state::pieces;
 
 pub(super) fn request(tenant: &TenantId, source: &str, request: Request) -> HomeRequest {
-    let mut term = 0;
+    let (home, mut term) = request.home.unwrap_or_default();
     let kind = match request.kind {
         Kind::Probe => WireKind::Probe(true),
         Kind::Claim(claimed) => WireKind::Claim(claimed),
@@ -38,6 +38,7 @@ pub(super) fn request(tenant: &TenantId, source: &str, request: Request) -> Home
         epoch: request.epoch,
         lacks_processors: request.lacks_processors,
         term,
+        home,
         kind: Some(kind),
         ..HomeRequest::default()
     }
@@ -62,6 +63,7 @@ pub(super) fn read_request(
     Some(Request {
         epoch: request.epoch,
         lacks_processors: request.lacks_processors,
+        home: (!request.home.is_empty()).then_some((request.home, request.term)),
         kind,
     })
 }
@@ -264,4 +266,29 @@ fn version(Version { term, number }: Version) -> StateVersion {
 
 fn read_version(StateVersion { term, number }: StateVersion) -> Version {
     Version { term, number }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn term_of_a_request_belongs_to_its_home_or_to_its_invitation() {
+        let known = Some(("g-2".to_owned(), 7));
+        for (kind, home) in [
+            (Kind::Probe, known),
+            (Kind::Probe, None),
+            (Kind::Invite(9), None),
+        ] {
+            let sent = Request {
+                epoch: 3,
+                lacks_processors: false,
+                home,
+                kind,
+            };
+            let bytes = request(&TenantId::single(), "g-1", sent.clone()).encode_to_vec();
+            let received = HomeRequest::decode(&bytes[..]).unwrap();
+            assert_eq!(read_request(received, || None), Some(sent));
+        }
+    }
 }

@@ -97,8 +97,11 @@ impl Cluster {
     pub(super) async fn until_quorum(&self, readiness: &Readiness) {
         let reason = "it has not reached a majority of the voters since its start; start the \
                       others, or run `spanmillctl ring forget` for those that are gone for good";
-        readiness.set_unanswered(Some(reason.to_owned()));
         while self.voter.has_quorum() != Some(true) {
+            readiness.set_unanswered(Some(match self.voter.log_report().failure {
+                Some(failure) => format!("it has not reached a majority of the voters, and cannot use its own log ({failure}); check its disk"),
+                None => reason.to_owned(),
+            }));
             sleep(READINESS_INTERVAL).await;
         }
         readiness.set_unanswered(None);

@@ -1,4 +1,4 @@
-//! Heartbeats over gRPC: they show which generators answer, and carry the votes on the roster.
+//! Heartbeats over gRPC: they show which generators answer, and carry the motions of the old voting.
 //!
 //! Only motions leave the threads for I/O, because they wait for the disk. Under a CPU quota, each change of threads can
 //! wait for another period, and costs more than a heartbeat itself.
@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consensus::Announcement;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use generator::{Observation, TICK};
@@ -14,6 +15,7 @@ use homes::limits::CALL_TIMEOUT;
 use http::HeaderMap;
 use node_client::Purpose;
 use placement::{Member, MemberState};
+use prost::Message as _;
 use ring::{Isolation, MemberStatus};
 use server::{DeclaredRouter, NodeAuthentication};
 use telemetry::LogThrottle;
@@ -78,9 +80,7 @@ impl Cluster {
                 _ = ticks.tick() => {
                     self.voter.throttle().note_tick(Instant::now());
                     self.ring.set_short_of_cpu(self.voter.throttle().is_on());
-                    // Beside an old cluster this generator seems to be alone, and would store a roster of its own.
-                    let may_vote = self.ring.isolation() != Some(Isolation::OldCluster);
-                    may_vote.then(|| self.voter.tick(&self.observe(), Instant::now()))
+                    self.tick_voter()
                 }
                 Some(due) = calls.next() => due,
             };
@@ -130,9 +130,27 @@ impl Cluster {
         Some(voter.answered(&to.id, sent, answer, Instant::now()))
     }
 
+    /// Shows the ring to the voter, and gossips its announcement. Returns the heartbeats that are due.
+    pub(super) fn tick_voter(&self) -> Option<Vec<(Member, Heartbeat)>> {
+        // Beside an old cluster this node seems to be alone, and would found a cluster of its own.
+        if self.ring.isolation() == Some(Isolation::OldCluster) {
+            return None;
+        }
+        let due = self.voter.tick(&self.observe(), Instant::now());
+        self.ring
+            .announce_replica(self.voter.announcement().encode_to_vec().into());
+        Some(due)
+    }
+
     fn observe(&self) -> Observation {
         let members = self.ring.members();
+        let announcements = members.iter().filter(|it| it.knows_log()).map(|it| {
+            let announcement = Announcement::decode(&it.log.replica[..]);
+            (it.member.id.to_string(), announcement.unwrap_or_default())
+        });
         Observation {
+            announcements: announcements.collect(),
+            is_switch_requested: self.ring.is_switch_requested(),
             members: members.iter().map(|status| status.member.clone()).collect(),
             forgotten: self.ring.forgotten().as_ref().clone(),
         }

@@ -71,6 +71,9 @@ impl HomeCalls {
         calls.group.tasks.spawn("home-calls", calls.clone().run());
         calls
             .group
+            .spawn_until_shutdown("log-answers", calls.clone().pass_on_log_answers());
+        calls
+            .group
             .spawn_until_shutdown("heartbeats", calls.cluster.clone().send_heartbeats());
         calls
             .group
@@ -115,6 +118,25 @@ impl HomeCalls {
                 Some(()) = calls.next() => {}
                 Some(()) = failures.next() => {}
                 () = self.group.shutdown.requested() => return,
+            }
+        }
+    }
+
+    /// Passes the answers of the log to their tenants, and never returns.
+    async fn pass_on_log_answers(self) {
+        let mut running = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                () = self.homes.until_log_answers() => {}
+                // A panic is logged.
+                Some(_) = running.next() => continue,
+            }
+            for answers in self.homes.take_log_answers() {
+                let homes = self.homes.clone();
+                running.push(
+                    self.threads
+                        .run(move || homes.finish_commands(answers, Instant::now())),
+                );
             }
         }
     }

@@ -67,6 +67,8 @@ impl NodeReporter {
         let voter = &self.cluster.voter;
         (report.has_quorum, report.unanswered) = (voter.has_quorum(), voter.unanswered());
         (report.cut_off, report.voters) = (voter.cut_off(), voter.voters());
+        (report.agreement, report.log) = (Some(voter.agreement()), voter.log_report());
+        self.cluster.log_metrics.update(voter);
         self.reach = (report.has_quorum, report.cut_off.clone());
         report.unreachable_brokers = self.cluster.ring.unreachable_brokers();
         report.reads_kafka = self.reads_kafka;

@@ -64,6 +64,8 @@ pub struct HomeRequest {
     pub term: u64,
     #[prost(string, repeated, tag = "14")]
     pub full: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "15")]
+    pub home: ::prost::alloc::string::String,
     #[prost(oneof = "home_request::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 13")]
     pub kind: ::core::option::Option<home_request::Kind>,
 }

@@ -14,6 +14,7 @@ use placement::{Member, MemberState, Role};
 use super::failure_detector::IncarnationId;
 use crate::cluster_id::ClusterId;
 use crate::protocol_versions::ProtocolVersions;
+use crate::ring::log_gossip::LogGossip;
 
 /// The [`Role`] of the node.
 const ROLE: &str = "1.role";
@@ -46,6 +47,8 @@ const CHANGES: &str = "1.changes";
 /// The tenants of which it has data. Optional. Keys are published in alphabetical order, so a node that sees
 /// [`LEFT`] also has the last value of this key.
 const DATA: &str = "1.data";
+/// Its [`LogGossip`]. Optional.
+pub(super) const LOG: &str = "1.log";
 /// Its [`NodeReport`](placement::NodeReport) as JSON.
 const REPORT: &str = "1.report";
 /// Present if the node has left for good, after copying its spans to object storage.
@@ -76,6 +79,8 @@ pub(crate) struct AdvertisedState {
     pub(crate) change_notice: Arc<str>,
     /// See [`DATA`]. Empty if it has none.
     pub(crate) announcement: Arc<str>,
+    /// See [`LOG`].
+    pub(crate) log: LogGossip,
     /// See [`REPORT`]. Empty if it has none.
     pub(crate) report: Arc<str>,
     /// Whether it has left the cluster.
@@ -114,6 +119,9 @@ impl AdvertisedState {
         }
         if !self.announcement.is_empty() {
             keys.insert(DATA, self.announcement.to_string());
+        }
+        if self.log != LogGossip::default() {
+            keys.insert(LOG, self.log.to_value());
         }
         if !self.report.is_empty() {
             keys.insert(REPORT, self.report.to_string());
@@ -167,6 +175,7 @@ impl AdvertisedState {
             settings_digest: key(SETTINGS).and_then(|digest| u64::from_str_radix(digest, 16).ok()),
             change_notice: text(CHANGES),
             announcement: text(DATA),
+            log: key(LOG).map(LogGossip::parse).unwrap_or_default(),
             report: text(REPORT),
             has_left: state == LEFT,
             is_removed: key(REMOVED).is_some(),
@@ -207,6 +216,7 @@ mod tests {
             settings_digest: None,
             change_notice: "".into(),
             announcement: "".into(),
+            log: LogGossip::default(),
             report: Arc::default(),
             has_left: false,
             is_removed: false,

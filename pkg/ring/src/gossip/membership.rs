@@ -14,6 +14,7 @@ use super::advertised_state::AdvertisedState;
 use super::failure_detector::{FailureDetector, IncarnationId};
 use crate::cluster_id::ClusterId;
 use crate::protocol_versions::ProtocolVersions;
+use crate::ring::log_gossip::LogGossip;
 
 /// A member, with details for status pages.
 #[derive(Clone, Debug, PartialEq)]
@@ -39,6 +40,8 @@ pub struct MemberStatus {
     pub change_notice: Arc<str>,
     /// The tenants of which it has data; empty if it has published no announcement.
     pub announcement: Arc<str>,
+    /// Its gossip about the replicated log.
+    pub log: LogGossip,
     /// Its [`NodeReport`](placement::NodeReport) as JSON; empty until gossip has brought it.
     pub report: Arc<str>,
     /// Whether it is this node.
@@ -185,6 +188,7 @@ impl Membership {
                 settings_digest: state.settings_digest,
                 change_notice: Arc::clone(&state.change_notice),
                 announcement: state.announcement,
+                log: state.log,
                 report: state.report,
                 is_self: id == *own,
             }

@@ -30,6 +30,7 @@ fn generator(number: u16, peers: &Peers) -> MemberStatus {
         cluster_id: Some(peers.cluster_id().id),
         settings_digest: None,
         change_notice: "".into(),
+        log: crate::LogGossip::default(),
         announcement: "".into(),
         report: "".into(),
         is_self: number == 1,

@@ -24,6 +24,7 @@ pub(super) fn generator(state: MemberState, load: f64) -> MemberStatus {
         cluster_id: None,
         settings_digest: None,
         change_notice: "".into(),
+        log: crate::LogGossip::default(),
         announcement: "".into(),
         report: "".into(),
         has_our_cluster_seed: true,

@@ -511,3 +511,36 @@ async fn error_for_a_port_in_use_names_the_setting() {
         format!("cannot receive gossip at {address}/UDP, check memberlist.bind_addr and bind_port");
     assert_eq!(started.await.unwrap_err().to_string(), want);
 }
+
+#[test]
+fn announcement_of_a_replica_reaches_the_others_and_can_be_withdrawn() {
+    let a = generator("a").start_active();
+    let b = generator("b").joining(&[&a]).start_active();
+    b.waits_for(&["a", "b"]);
+    for announcement in ["voter", ""] {
+        a.ring().announce_replica(announcement.into());
+        let seen = || b.ring().members()[0].log.replica.clone();
+        wait(|| (seen() == announcement).then_some(()), seen);
+    }
+}
+
+#[test]
+fn request_to_switch_ends_after_a_while_or_with_its_node() {
+    let a = generator("a").start_active();
+    let b = generator("b").joining(&[&a]).start_active();
+    let becomes = |want| {
+        wait(
+            || (b.ring().is_switch_requested() == want).then_some(()),
+            || !want,
+        )
+    };
+    a.ring().request_switch();
+    becomes(true);
+    (0..2_000).for_each(|_| step());
+    assert!(b.ring().is_switch_requested(), "after ten seconds");
+    becomes(false);
+    a.ring().request_switch();
+    becomes(true);
+    a.kill();
+    becomes(false);
+}

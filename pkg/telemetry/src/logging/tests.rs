@@ -169,6 +169,7 @@ fn passing(configured: &str, changes: &[&[(&str, LevelFilter)]]) -> Vec<String> 
     let after = |levels: &&[(&str, LevelFilter)]| {
         filter.override_levels(levels);
         tracing::debug!(target: "chitchat::state", "library");
+        tracing::error!(target: "openraft::replication", "raft");
         tracing::debug!(target: "spanmill_ring::gossip", "ring");
         tracing::debug!(target: "spanmill_overrides", "overrides");
         tracing::info!(target: "spanmill_overrides", "info");
@@ -201,4 +202,10 @@ fn levels_replace_the_configured_ones_until_the_next_change_and_spare_libraries(
         passing("warn,spanmill_ring::gossip=off", &[&all]),
         [everything]
     );
+}
+
+#[test]
+fn openraft_is_silent_unless_the_filter_names_it() {
+    assert_eq!(passing("warn", &[&[]]), ["change"]);
+    assert_eq!(passing("warn,openraft=warn", &[&[]]), ["raft change"]);
 }

@@ -22,6 +22,8 @@ use crate::listeners::ports::ListenerKind;
 use crate::process::Process;
 use crate::process::tests::{ask, begin, silent_gossip_address, start};
 
+mod log;
+
 const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 const OTHER_KEY: &str = "HwECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 
@@ -374,6 +376,7 @@ async fn downscaled_generator_leaves_no_data_when_its_destination_never_responds
     assert_eq!(stays.counts("traces_spanmetrics_calls_total").await, 10.0);
     // The identity is only removed if no data is left.
     assert!(!data[0].path().join("data/node.json").exists());
+    assert!(!data[0].path().join(log::FILE).exists());
     stays.stop().await;
 }
 

@@ -68,6 +68,15 @@ impl SeriesHost<'_> {
                     );
                 }
             }
+            Event::LogIsFull => {
+                if let Some(suppressed) = state.full_table_log.admit() {
+                    tracing::error!(
+                        %tenant, suppressed,
+                        "the replicated log has no room for another tenant, so its counts wait; a tenant leaves the \
+                         log after a day without samples. Stop clients that invent tenant ids, or split the cluster"
+                    );
+                }
+            }
             Event::PossiblyLost(spans) => {
                 state.metrics.spans_lost.inc_by(spans);
                 if let Some(suppressed) = state.loss_log.admit() {

@@ -1,7 +1,7 @@
 //! The states of a home. While a tenant does not change, each round repeats the body of the last one.
 //!
-//! The state machine still gets a new state with a new mark, so its rules know no exception. Only the times in the
-//! body are old. A successor takes the time of the last sample from the marks.
+//! The state machine then sends no copy, and commits only the new time. The times in the body are old, so a successor
+//! takes the time of the last sample from the log.
 
 use std::time::Duration;
 
@@ -95,7 +95,7 @@ impl SeriesHost<'_> {
         }
     }
 
-    /// Returns how long voters should wait for this home after its next mark.
+    /// Returns how long candidates should wait for this home after its next commit.
     fn reservation(&self, home: &Instance) -> Duration {
         let is_recent = |since| self.now < since + BACKLOG_TIME;
         if self.series.spooled_since.is_some_and(is_recent) || self.is_delivered() {

@@ -33,6 +33,7 @@ fn advertised(id: &IncarnationId) -> (IncarnationId, AdvertisedState) {
         cluster_id: None,
         settings_digest: None,
         change_notice: "".into(),
+        log: crate::LogGossip::default(),
         announcement: "".into(),
         report: "".into(),
         has_left: false,

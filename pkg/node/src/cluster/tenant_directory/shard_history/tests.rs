@@ -51,6 +51,7 @@ fn generator(number: usize) -> MemberStatus {
         cluster_id: None,
         settings_digest: None,
         change_notice: "".into(),
+        log: ring::LogGossip::default(),
         announcement: if number == EARLIER_VERSION { "" } else { ",," }.into(),
         report: "".into(),
         is_self: false,
