@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus::Operation;
 
 use crate::messages::{Increments, Request, Ticket};
 
@@ -52,13 +53,17 @@ pub trait Host {
     /// Queues a request. Its answer or its failure must reach [`Step::answered`](crate::Step::answered).
     fn send(&mut self, to: &str, request: Request, ticket: Ticket);
 
+    /// Queues a command for the log of this step's view. It expects the tenant to have this `term`. Its answer or its
+    /// failure must reach [`Step::decided`](crate::Step::decided), with the `number`.
+    fn propose(&mut self, term: u64, operation: Operation, number: u64);
+
     /// Prepares for samples with times in the past, if spans wait for a home, or if the `newest` state shows that
     /// they may. Returns whether it did.
     fn expect_backlog(&mut self, _newest: Option<&Bytes>) -> bool {
         false
     }
 
-    /// Raises the generator's [`SampleBounds`](crate::SampleBounds) on disk before it votes for a mark.
+    /// Raises the generator's [`SampleBounds`](crate::SampleBounds) on disk, before a vote in the old voting.
     fn raise_sample_bound(&mut self, _sample_ms: i64) {}
 
     /// Continues a state, or starts at 0, and adds the helper's new counts. All samples follow `after_ms`.
@@ -163,6 +168,8 @@ pub enum Event<'a> {
     StartedInDoubt,
     /// Samples were written although no other generator took their copy.
     WrittenWithoutCopy,
+    /// The log has no room for another tenant.
+    LogIsFull,
     /// This number of spans may be in no series, and will not be sent again.
     PossiblyLost(u64),
 }

@@ -12,21 +12,11 @@ pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) const SILENCE: Duration = Duration::from_secs(2);
 /// The time after a start or a regained quorum in which the remaining generators answer.
 pub(crate) const SETTLING: Duration = Duration::from_millis(600);
-/// The delay of a proposal for each generator that may make the same one and has a lower id.
-pub(crate) const PROPOSAL_DELAY: Duration = Duration::from_millis(300);
-/// The longest time for one phase of a proposal. Voters write to their disks, which may be slow.
-pub(crate) const MAX_PROPOSAL_TIME: Duration = Duration::from_secs(8);
-/// The time for which a voter must be out of reach before it loses its seat, if three voters remain.
-pub(crate) const SEAT_TIME: Duration = Duration::from_secs(10);
-/// The time for which one of only three voters must be out of reach before it loses its seat.
-pub(crate) const VOTER_ABSENCE: Duration = Duration::from_secs(10 * 60);
 /// How long tenants wait for an absent generator without which their counters would start at 0: a pause or a restart
 /// of a minute, and the time to join again.
 pub const RETURN_TIME: Duration = Duration::from_secs(70);
-/// How long a home's spool must have had undelivered samples to be a backlog, for which voters wait [`RETURN_TIME`].
+/// How long a home's spool must have had undelivered samples to be a backlog, for which candidates wait [`RETURN_TIME`].
 pub const BACKLOG_TIME: Duration = Duration::from_secs(10);
-/// The longest duration of an epoch. Votes can only be deleted when their epoch is old.
-pub(crate) const EPOCH_DURATION: Duration = Duration::from_secs(60 * 60);
 
 /// The timeout of a call with a copy.
 pub const COPY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,23 +39,20 @@ pub(crate) const INCREMENTS_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const HOMELESS_TIME: Duration = Duration::from_secs(3);
 /// How long increments wait for the answer of a generator that may have them.
 pub(crate) const DOUBT_TIME: Duration = Duration::from_secs(60 * 60);
-/// How long a copy is kept if its home sends no other one: three of the longest collection intervals.
+/// How long a copy is kept if its home sends no other one: three of the longest collection intervals. A home
+/// renews it after a third of this time.
 pub(crate) const COPY_LIFETIME: Duration = Duration::from_secs(15 * 60);
+/// How long a generator remembers its decision on increments. Their sender repeats them for at most half as long,
+/// also across restarts.
+pub(crate) const RECEIPT_LIFETIME: Duration = Duration::from_secs(48 * 60 * 60);
 
 /// The largest lead of another clock that counts, in milliseconds. A node that is further off writes nothing.
 pub const MAX_CLOCK_LEAD_MS: i64 = 30_000;
 /// The change of that lead from which it is stored again, in milliseconds.
 pub(crate) const CLOCK_LEAD_STEP_MS: u64 = 100;
-/// The step of the bound for sample times, in milliseconds. Each one is a write to disk, and a crash can leave as much
-/// of a gap unfilled.
-pub(crate) const SAMPLE_BOUND_STEP_MS: i64 = 2_000;
 
-/// The number of voters in a cluster of at least as many generators. Any two may fail, or one of three zones.
-pub(crate) const MAX_VOTERS: usize = 5;
-/// The number of voters below which absent ones keep their seats.
-pub(crate) const MIN_VOTERS: usize = 3;
-/// The number of earlier epochs in a roster.
-pub(crate) const MAX_EPOCHS: usize = 24;
+/// The lowest term of a log, as a multiple of its number. So terms rise even if no generator remembers the last one.
+pub(crate) const TERMS_PER_EPOCH: u64 = 1 << 20;
 /// The number of earlier homes in the ancestry of a state.
 pub(crate) const MAX_ANCESTORS: usize = 32;
 /// The number of ended terms whose counts a generator keeps for a tenant.

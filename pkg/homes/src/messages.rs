@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::roster::NodeId;
+use crate::NodeId;
 
 /// The position of a state among all states of a tenant.
 #[derive(
@@ -16,18 +16,18 @@ pub struct Version {
     pub number: u64,
 }
 
-/// The announcement that destinations may get the samples of a state. A quorum has it before they do.
+/// The commit record of a state. The log has it before destinations get the samples.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Mark {
     /// The version of the state.
     pub version: Version,
-    /// The home has shown that no later version was written before this epoch.
+    /// The number of its log. In the old voting, the epoch before which no later version was written.
     pub epoch: u64,
     /// The time of the newest sample, in milliseconds since the Unix epoch.
     pub last_sample_ms: i64,
-    /// How long voters reserve the tenant for its home, in milliseconds. 0 unless that has a backlog of samples.
+    /// How long candidates wait for its home, in milliseconds. 0 unless that has a backlog of samples.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub reserved_ms: u64,
 }
@@ -62,10 +62,12 @@ pub struct Increments {
 /// A request to another generator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Request {
-    /// The epoch of the sender.
+    /// The number of the sender's log, or its epoch in the old voting.
     pub epoch: u64,
     /// Whether the sender's settings give the tenant no processor.
     pub lacks_processors: bool,
+    /// For a probe: the other generator that the sender takes for the home, and its term.
+    pub home: Option<(NodeId, u64)>,
     /// The requested operation.
     pub kind: Kind,
 }
@@ -73,13 +75,13 @@ pub struct Request {
 /// The kinds of requests.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// Asks whether the sender can become the home, and changes nothing (a pre-vote).
+    /// Asks whether the sender can become the home (a pre-vote).
     Probe,
-    /// Asks for the promise to reject lower terms than this one, and for the newest mark and state.
+    /// Announces the sender's term, and asks for the newest state. The receiver rejects lower terms from then on.
     Claim(u64),
-    /// Stores a state and its mark.
+    /// Stores a state.
     Copy(State),
-    /// Stores a mark.
+    /// Stores a mark. Only the old voting sends it.
     Mark(Mark),
     /// Frees the memory of a copy that is older than this version.
     Forget(Version),
@@ -102,7 +104,7 @@ pub struct Answer {
     pub term: u64,
     /// Another generator that it takes for the home. For an accepted claim: the home that has sent `mark`.
     pub home: Option<NodeId>,
-    /// From a home: the last version that a quorum has confirmed, or the default before the first.
+    /// From a home: the last confirmed version, or the default before the first.
     pub published: Option<Version>,
     /// For an invitation: the ancestry of that version.
     pub ancestry: Option<Vec<Version>>,
@@ -135,7 +137,7 @@ pub enum Outcome {
 pub enum Ticket {
     /// The poll with this number.
     Poll(u64),
-    /// The copy that precedes the poll with this number.
+    /// The copy that begins the round with this number.
     Copy(u64),
     /// The increments with this id.
     Increments((u64, u64)),

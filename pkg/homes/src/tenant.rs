@@ -1,4 +1,4 @@
-//! The state machine of one tenant on one generator: Paxos with a stable leader, whose value is a whole state.
+//! The state machine of one tenant on one generator: primary-backup replication, fenced by a term in the log.
 //!
 //! ```text
 //!          probe           claim            take over
@@ -7,51 +7,58 @@
 //!    └────────────────┴───────────────┴──────────────────┘
 //! ```
 //!
-//! In every role the generator also votes (`vote`), passes on counts (`increments`), and keeps the counts of its
-//! ended terms (`tenure`).
+//! In every role the generator also answers other homes and candidates (`vote`), passes on counts (`increments`), and
+//! keeps the counts of its ended terms (`tenure`).
 
-mod home;
+mod ending;
+pub(crate) mod home;
 mod increments;
-mod poll;
-mod takeover;
+mod invitation;
+pub(crate) mod poll;
+pub(crate) mod takeover;
 mod tenure;
 mod unwritten;
 mod vote;
 
 use std::time::Duration;
 
+use self::ending::Ending;
 use self::home::Home;
 pub use self::increments::Counts;
 use self::increments::Outgoing;
+use self::poll::Poll;
 use self::takeover::{Claiming, Probing};
 pub use self::tenure::Tenure;
 pub use self::unwritten::Exposure;
 use self::vote::StoredCopy;
 pub use self::vote::Vote;
+use crate::NodeId;
+use crate::earlier_versions::lacks_epoch;
 use crate::host::{Event, Host};
-use crate::limits::MAX_TENURES;
+use crate::limits::{MAX_TENURES, RECEIPT_LIFETIME};
 use crate::messages::{Answer, Kind, Outcome, Request, State, Ticket};
-use crate::roster::NodeId;
+use crate::old_voting::tenant as old;
 use crate::view::View;
 
 /// The protocol state of one tenant on this generator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Tenant {
-    role: Role,
-    vote: Vote,
+    pub(crate) role: Role,
+    pub(crate) vote: Vote,
     copy: Option<StoredCopy>,
     /// The ended terms of this generator, oldest first, until it knows what their successors have.
     tenures: Vec<Tenure>,
-    outgoing: Outgoing,
+    pub(crate) outgoing: Outgoing,
     /// The other generator that was the home when this one last heard of it.
     home: Option<NodeId>,
     /// Whether another generator needs this one as the home.
     is_invited: bool,
-    /// The generator without a vote that has sent the last invitation, for as long as `is_invited`.
-    inviter: Option<NodeId>,
+    /// The generator that has sent the last invitation, for as long as `is_invited`.
+    pub(crate) inviter: Option<NodeId>,
     /// The earliest times of the next probe and the next invitation.
     probe_at: Duration,
     invite_at: Duration,
+    ending: Option<Ending>,
 }
 
 /// The counts of a tenant that a generator keeps across a restart.
@@ -78,12 +85,14 @@ pub struct Step<'a> {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-enum Role {
+pub(crate) enum Role {
     #[default]
     Helper,
     Probing(Box<Probing>),
     Claiming(Box<Claiming>),
     Home(Box<Home>),
+    OldProbing(Box<old::Probing>),
+    OldClaiming(Box<old::Claiming>),
 }
 
 impl Tenant {
@@ -102,14 +111,18 @@ impl Tenant {
         self.copy.is_some() || !self.tenures.is_empty() || !self.outgoing.is_empty()
     }
 
-    /// Returns whether it does more for the tenant than to vote.
+    /// Returns whether it does more for the tenant than to remember its promises.
     pub fn is_involved(&self) -> bool {
-        self.role != Role::Helper || self.has_counts() || self.is_invited
+        self.role != Role::Helper || self.has_counts() || self.is_invited || self.ending.is_some()
     }
 
-    /// Returns whether it can be deleted: no proof depends on its votes any more.
-    pub fn is_obsolete(&self, view: &View) -> bool {
-        !self.is_involved() && (self.vote == Vote::default() || view.has_dropped(self.vote.epoch))
+    /// Returns whether it can be deleted: no other generator relies on its promises any more.
+    pub fn is_obsolete(&self, view: &View, now_ms: i64) -> bool {
+        let has_expired = match view.needs_old_vote(&self.vote) {
+            true => view.has_dropped(self.vote.epoch),
+            false => is_older(self.vote.epoch, RECEIPT_LIFETIME, now_ms),
+        };
+        !self.is_involved() && (self.vote == Vote::default() || has_expired)
     }
 
     /// Returns the copy that this generator holds for the home.
@@ -148,7 +161,7 @@ impl Tenant {
     /// Deletes everything but its votes and its role as the home.
     pub fn delete_counts(&mut self) {
         let Self { role, vote, .. } = std::mem::take(self);
-        // The generator keeps its memory, so later proofs still rely on these promises.
+        // The generator keeps its memory, so others still rely on these promises.
         self.vote = vote;
         if let Role::Home(_) = role {
             self.role = role;
@@ -176,8 +189,11 @@ impl Tenant {
         debug_assert!(self.tenures.is_sorted_by(|a, b| a.term() < b.term()));
         debug_assert!(self.tenures.iter().all(|tenure| tenure.term() <= promised));
         match &self.role {
-            Role::Helper | Role::Probing(_) => {}
-            Role::Claiming(claiming) => claiming.check_invariants(&self.vote),
+            Role::Helper | Role::Probing(_) | Role::OldProbing(_) => {}
+            Role::Claiming(claiming) => {
+                debug_assert!(claiming.record.iter().all(|it| it.term == promised))
+            }
+            Role::OldClaiming(claiming) => claiming.check_invariants(&self.vote),
             Role::Home(home) => {
                 debug_assert!(self.home.is_none());
                 home.check_invariants(&self.vote);
@@ -190,6 +206,7 @@ impl<'a> Step<'a> {
     /// Does what is due.
     pub fn tick(&mut self) {
         self.expire_copy();
+        self.advance_ending();
         self.advance();
         self.send_increments();
         self.invite();
@@ -201,16 +218,27 @@ impl<'a> Step<'a> {
         let Request {
             epoch,
             lacks_processors,
+            home,
             kind,
         } = request;
-        // Even a request that needs no vote can leave a receipt, which must last as long as its epoch.
-        self.tenant.vote.epoch = self.tenant.vote.epoch.max(epoch);
+        self.leave_other_log();
+        let is_same_log = self.view.log.is_some() && epoch == self.view.epoch();
+        // The answer then says whether this generator reaches that home, and it can relay counts there.
+        if let Some((home, term)) = home.filter(|(id, _)| is_same_log && *id != self.view.id) {
+            self.learn(Some(&home), term);
+        }
+        // The request can leave a receipt, which must last for as long as its sender may repeat it.
+        let stamp = self.view.log.as_ref().map_or(epoch, |_| self.stamp());
+        self.tenant.vote.epoch = self.tenant.vote.epoch.max(stamp);
         // A home without processors would discard the counts of a generator that has some.
         let is_unfit = self.host.lacks_processors() && !lacks_processors;
-        let votes = self.view.votes_in(epoch) || self.view.votes_without_epoch(sender, epoch);
+        let shares_terms = is_same_log
+            || self.view.votes_in(epoch)
+            || self.view.votes_without_epoch(sender, epoch);
         let answer = match kind {
             // `Rejected` would make a home step down. Without a decision, the sender repeats its request.
-            Kind::Claim(_) | Kind::Copy(_) | Kind::Mark(_) if !votes => Answer::default(),
+            Kind::Claim(_) | Kind::Copy(_) | Kind::Mark(_) if !shares_terms => Answer::default(),
+            Kind::Invite(_) if self.view.is_foreign(epoch) => Answer::default(),
             Kind::Probe => self.answer_probe(sender, lacks_processors),
             Kind::Claim(term) => self.answer_claim(sender, term, lacks_processors),
             Kind::Copy(state) => self.answer_copy(sender, state),
@@ -229,14 +257,35 @@ impl<'a> Step<'a> {
 
     /// Handles the answer to a request of this generator.
     pub fn answered(&mut self, by: &str, ticket: Ticket, answer: Answer) {
+        let is_outbid = answer.outcome == Outcome::Rejected
+            && matches!(ticket, Ticket::Poll(_) | Ticket::Copy(_));
+        let higher_term = (is_outbid && self.view.log.is_some()).then_some(answer.term);
         match (ticket, &self.tenant.role) {
             (Ticket::Poll(poll), Role::Probing(_)) => self.probe_answered(by, poll, answer),
             (Ticket::Poll(poll), Role::Claiming(_)) => self.claim_answered(by, poll, answer),
-            (Ticket::Poll(poll), Role::Home(_)) => self.round_answered(by, poll, false, &answer),
+            (Ticket::Poll(poll), _) => self.old_poll_answered(by, poll, answer),
             (Ticket::Copy(poll), _) => self.round_answered(by, poll, true, &answer),
             (Ticket::Increments(id), _) => self.increments_answered(by, id, answer),
             (Ticket::Invite, _) => self.invitation_answered(by, answer),
-            (Ticket::Poll(_), Role::Helper) | (Ticket::None, _) => {}
+            (Ticket::None, _) => {}
+        }
+        // That term may be from another log. The next claim must exceed it.
+        if let Some(term) = higher_term
+            .filter(|it| *it > self.tenant.vote.promised && self.tenant.role == Role::Helper)
+        {
+            self.promise("", term);
+        }
+        self.tenant.check_invariants();
+    }
+
+    /// Handles the log's answer to a [command](Host::propose). Without one, the command may still take effect.
+    pub fn decided(&mut self, number: u64, answer: Option<consensus::Answer>) {
+        self.leave_other_log();
+        match &self.tenant.ending {
+            Some(ending) if ending.number == number => self.ending_decided(answer),
+            _ if self.tenant.is_old_home() => self.entry_decided(number, answer),
+            _ if self.tenant.is_home() => self.commit_decided(number, answer),
+            _ => self.claim_decided(number, answer),
         }
         self.tenant.check_invariants();
     }
@@ -245,15 +294,19 @@ impl<'a> Step<'a> {
     pub fn is_quiet(&self) -> bool {
         let is_role_quiet = match &self.tenant.role {
             Role::Helper => !self.has_orphaned_copy() && !self.tenant.is_invited,
-            Role::Probing(_) | Role::Claiming(_) => false,
             Role::Home(home) => !home.has_work() && self.is_first(),
+            _ => false,
         };
-        is_role_quiet && self.tenant.tenures.is_empty() && self.tenant.outgoing.is_empty()
+        is_role_quiet
+            && self.tenant.ending.is_none()
+            && self.tenant.tenures.is_empty()
+            && self.tenant.outgoing.is_empty()
     }
 
     /// Returns whether a stop should wait, because samples or counts are on their way.
     pub fn is_busy(&self) -> bool {
         match &self.tenant.role {
+            _ if self.tenant.ending.is_some() && self.view.own.has_quorum => true,
             Role::Home(home) => home.has_work() && self.view.own.has_quorum,
             _ => self.is_sending() || self.tenant.has_own_state() && self.other_first().is_some(),
         }
@@ -285,7 +338,7 @@ impl<'a> Step<'a> {
     }
 
     /// Returns the other generator that was the home last, if it could still be.
-    fn usable_home(&self) -> Option<&NodeId> {
+    pub(crate) fn usable_home(&self) -> Option<&NodeId> {
         self.tenant
             .home
             .as_ref()
@@ -293,7 +346,7 @@ impl<'a> Step<'a> {
     }
 
     /// Notes which generator is the home, unless this one knows better.
-    fn note_home(&mut self, home: Option<NodeId>) {
+    pub(crate) fn note_home(&mut self, home: Option<NodeId>) {
         self.tenant.home = home.filter(|id| *id != self.view.id && !self.tenant.is_home());
     }
 
@@ -304,11 +357,27 @@ impl<'a> Step<'a> {
             Role::Probing(_) => self.advance_probe(),
             Role::Claiming(_) => self.advance_claim(),
             Role::Home(_) => self.advance_home(),
+            Role::OldProbing(_) => self.advance_old_probe(),
+            Role::OldClaiming(_) => self.advance_old_claim(),
+        }
+    }
+
+    /// Returns the time by which promises expire, in milliseconds since the Unix epoch. The old voting uses the start
+    /// of its epoch.
+    fn stamp(&self) -> u64 {
+        match self.view.log {
+            Some(_) => self.host.now_ms().unsigned_abs(),
+            None => self.view.epoch(),
         }
     }
 
     /// Changes the role, and returns the previous one.
-    fn transition(&mut self, name: &'static str, role: Role, peer: Option<&str>) -> Role {
+    pub(crate) fn transition(
+        &mut self,
+        name: &'static str,
+        role: Role,
+        peer: Option<&str>,
+    ) -> Role {
         let term = self.tenant.vote.promised;
         self.host.report(Event::Transition { name, term, peer });
         std::mem::replace(&mut self.tenant.role, role)
@@ -318,7 +387,7 @@ impl<'a> Step<'a> {
         send(self.host, self.view, to, kind, ticket);
     }
 
-    fn reply(&self, outcome: Outcome) -> Answer {
+    pub(crate) fn reply(&self, outcome: Outcome) -> Answer {
         Answer {
             outcome,
             memory: self.view.own.memory,
@@ -333,11 +402,40 @@ impl<'a> Step<'a> {
     }
 }
 
-fn send(host: &mut dyn Host, view: &View, to: &str, kind: Kind, ticket: Ticket) {
-    let request = Request {
+impl Role {
+    /// Returns the poll of a candidate.
+    fn poll(&mut self) -> Option<&mut Poll> {
+        match self {
+            Self::Helper | Self::Home(_) => None,
+            Self::Probing(it) => Some(&mut it.poll),
+            Self::Claiming(it) => Some(&mut it.probe.poll),
+            Self::OldProbing(it) => Some(&mut it.poll),
+            Self::OldClaiming(it) => Some(&mut it.poll),
+        }
+    }
+}
+
+impl View {
+    /// Returns whether a state or a request is from another log, or from voters that this log does not continue.
+    fn is_foreign(&self, epoch: u64) -> bool {
+        let is_before_switch = self.roster.is_some() && epoch < self.epoch();
+        self.log.is_some() && epoch != self.epoch() && !lacks_epoch(epoch) && !is_before_switch
+    }
+}
+
+pub(crate) fn request(host: &dyn Host, view: &View, kind: Kind) -> Request {
+    Request {
         epoch: view.epoch(),
         lacks_processors: host.lacks_processors(),
+        home: None,
         kind,
-    };
-    host.send(to, request, ticket);
+    }
+}
+
+fn send(host: &mut dyn Host, view: &View, to: &str, kind: Kind, ticket: Ticket) {
+    host.send(to, request(host, view, kind), ticket);
+}
+
+fn is_older(stamp_ms: u64, age: Duration, now_ms: i64) -> bool {
+    Duration::from_millis(now_ms.unsigned_abs().saturating_sub(stamp_ms)) > age
 }

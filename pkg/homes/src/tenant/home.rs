@@ -1,60 +1,66 @@
-//! The generator as the home. Each collection is a *round*: one generator gets a copy of the state, then a quorum
-//! gets its mark, and only then destinations get the samples.
+//! The generator as the home. Each collection is a *round*: one generator gets a copy of the state, then the log
+//! commits its version, and only then destinations get the samples.
 //!
-//! The copy comes first, so that a single crash leaves no mark without its state.
+//! The copy comes first, so that a single crash leaves no confirmed version without its state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::poll::Poll;
+use consensus::Operation;
+
 use super::{Role, Step, Tenant, Tenure, Vote, send};
+use crate::NodeId;
 use crate::host::{Collection, Event, Need};
-use crate::limits::{COPY_TIMEOUT, PATIENCE, RETRY_PAUSE};
-use crate::messages::{Answer, Kind, Mark, Outcome, State, Ticket, Version};
-use crate::roster::NodeId;
+use crate::limits::{COPY_LIFETIME, COPY_TIMEOUT, PATIENCE, RETRY_PAUSE};
+use crate::messages::{Answer, Kind, Outcome, State, Ticket, Version};
+use crate::old_voting::tenant::OldHome;
 use crate::view::{Peer, View};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Home {
-    pub(super) tenure: Tenure,
-    /// The last version that a quorum has confirmed.
-    pub(super) published: Version,
-    /// The last epoch in which a quorum has shown that this is still the home.
-    pub(super) proven_epoch: u64,
-    /// The epoch in the last mark that a quorum has.
-    announced_epoch: u64,
-    round: Option<Round>,
+pub(crate) struct Home {
+    pub(crate) tenure: Tenure,
+    /// The last confirmed version.
+    pub(crate) published: Version,
+    /// The [`Mark::epoch`](crate::Mark::epoch) of its states.
+    pub(crate) epoch: u64,
+    /// `None` if its term is from a log.
+    pub(crate) old: Option<Box<OldHome>>,
+    pub(crate) round: Option<Round>,
     /// The collection that is due, and since when.
     due: Option<(Collection, Duration)>,
-    /// Whether a copy or a poll is due, even without a collection.
-    needs_copy: bool,
-    pub(super) needs_poll: bool,
+    /// Whether a copy or a commit is due, even without a collection.
+    pub(crate) needs_copy: bool,
+    pub(crate) needs_commit: bool,
+    /// From this time, a collection copies and commits even without a change, so that neither copy nor record expires.
+    pub(super) copy_at: Duration,
     /// The id and incarnation of the generator that was the best place for the last copy, and of the one that has it.
     best_holder: Option<(NodeId, u64)>,
-    holder: Option<(NodeId, u64)>,
+    pub(crate) holder: Option<(NodeId, u64)>,
     /// The generators that may have a copy.
     holders: BTreeSet<NodeId>,
     /// No round starts before this time, so that an agreed claim finds the home ready.
-    pub(super) moves_until: Duration,
-    has_ended: bool,
+    pub(crate) moves_until: Duration,
+    pub(crate) has_ended: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Round {
-    poll: Poll,
-    copy: Copying,
-    has_samples: bool,
+pub(crate) struct Round {
+    pub(crate) number: u64,
+    /// When its commit is proposed. Never, while that is in progress.
+    commit_at: Duration,
+    pub(crate) copy: Copying,
+    pub(crate) has_samples: bool,
     /// The number of copies that have failed.
-    failures: usize,
-    started: Duration,
+    pub(crate) failures: usize,
+    pub(crate) started: Duration,
     /// Whether its patience begins anew with the first answer. The time of a step is from before its work, and a
     /// large state takes long to restore, collect and encode.
-    starts_at_answer: bool,
+    pub(crate) starts_at_answer: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Copying {
-    /// The round repeats the last mark, or ends the series.
+pub(crate) enum Copying {
+    /// The round repeats the last version, or ends the series.
     Unneeded,
     DueAt(Duration),
     SentTo(NodeId),
@@ -63,49 +69,51 @@ enum Copying {
 }
 
 impl Home {
-    pub(super) fn new(
+    pub(crate) fn new(
         term: u64,
-        epoch: u64,
+        view: &View,
         continued: Option<State>,
         holders: BTreeSet<NodeId>,
+        now: Duration,
     ) -> Self {
         Self {
             tenure: Tenure::begin(term, continued),
-            proven_epoch: epoch,
-            announced_epoch: epoch,
+            epoch: view.epoch(),
+            old: OldHome::unless_on_log(view),
+            copy_at: now + COPY_LIFETIME / 3,
             holders,
             ..Self::default()
         }
     }
 
     /// Collects at once. The previous home may have missed a collection, and waits to hear what was continued.
-    pub(super) fn catch_up(&mut self, now: Duration) {
+    pub(crate) fn catch_up(&mut self, now: Duration) {
         (self.due, self.needs_copy) = (Some((Collection::Regular, now)), true);
     }
 
-    pub(super) fn has_work(&self) -> bool {
-        let is_due = self.due.is_some() || self.needs_copy || self.needs_poll;
+    pub(crate) fn has_work(&self) -> bool {
+        let is_due = self.due.is_some() || self.needs_copy || self.needs_commit;
         self.round.is_some() || is_due && !self.has_ended
     }
 
-    pub(super) fn is_unpublished(&self) -> bool {
+    pub(crate) fn is_unpublished(&self) -> bool {
         self.published == Version::default() && self.round.is_none()
     }
 
-    pub(super) fn ancestry(&self) -> Vec<Version> {
+    pub(crate) fn ancestry(&self) -> Vec<Version> {
         self.state().ancestry
     }
 
-    /// Returns the newest state, with the newest proof.
-    fn state(&self) -> State {
+    /// Returns the newest state.
+    pub(crate) fn state(&self) -> State {
         let mut state = self.tenure.states.last().cloned().unwrap_or_default();
-        state.mark.epoch = self.proven_epoch;
+        state.mark.epoch = self.epoch;
         state
     }
 
-    pub(super) fn check_invariants(&self, vote: &Vote) {
+    pub(crate) fn check_invariants(&self, vote: &Vote) {
         debug_assert_eq!(self.tenure.term(), vote.promised);
-        debug_assert!(self.published <= vote.mark.version);
+        debug_assert!(self.old.is_none() || self.published <= vote.mark.version);
         debug_assert!(vote.mark.version <= self.state().mark.version);
         debug_assert!(
             (1..=1 + usize::from(self.round.is_some())).contains(&self.tenure.states.len())
@@ -118,7 +126,7 @@ impl Tenant {
     pub fn largest_state_bytes(&self) -> usize {
         let current = match &self.role {
             Role::Home(home) => Some(&home.tenure),
-            Role::Helper | Role::Probing(_) | Role::Claiming(_) => None,
+            _ => None,
         };
         let tenures = self.tenures.iter().chain(current);
         let states = tenures.flat_map(|it| &it.states).chain(self.copy());
@@ -128,16 +136,6 @@ impl Tenant {
     /// Returns whether this is a home that waits for the confirmation of a state.
     pub fn has_round(&self) -> bool {
         matches!(&self.role, Role::Home(home) if home.round.is_some())
-    }
-
-    /// Returns whether this generator is taking the tenant over.
-    pub fn is_candidate(&self) -> bool {
-        matches!(self.role, Role::Probing(_) | Role::Claiming(_))
-    }
-
-    /// Returns whether the home still needs the voters of earlier epochs to prove its state.
-    pub fn needs_earlier_voters(&self, view: &View) -> bool {
-        matches!(&self.role, Role::Home(home) if home.announced_epoch != view.epoch() && !home.has_ended)
     }
 }
 
@@ -171,9 +169,9 @@ impl Step<'_> {
                 for holder in &home.holders {
                     self.send(holder, Kind::Forget(after_all), Ticket::None);
                 }
-                return;
+                return self.end_version(i64::MIN);
             };
-            home.tenure.add(snapshot, home.proven_epoch);
+            home.tenure.add(snapshot, home.epoch);
             if home.has_ended {
                 self.report_lost(home.tenure.unwritten_spans());
             } else {
@@ -183,10 +181,10 @@ impl Step<'_> {
     }
 
     /// Returns whether this is a working home that does not let a generator take the tenant now.
-    pub(super) fn keeps_tenant_from(&self, generator: &str, lacks_processors: bool) -> bool {
-        let Role::Home(home) = &self.tenant.role else {
+    pub(crate) fn keeps_tenant_from(&self, generator: &str, lacks_processors: bool) -> bool {
+        if !self.tenant.is_home() {
             return false;
-        };
+        }
         let is_better = if lacks_processors == self.host.lacks_processors() {
             // The first generator may decline, and a home that takes no spans must not wait for it.
             self.other_first().is_some_and(|first| first == generator)
@@ -194,26 +192,35 @@ impl Step<'_> {
         } else {
             !lacks_processors
         };
-        // The samples of this home must arrive first, because destinations reject older samples after newer ones.
-        let is_ready = is_better && home.round.is_none() && self.host.is_delivered();
+        let is_ready = is_better && !self.is_writing();
         self.view.own.has_quorum && !(is_ready && self.host.admits_move())
     }
 
-    pub(super) fn advance_home(&mut self) {
-        // No round could succeed. Its copy would only put all counts of the outage in doubt.
-        if let Role::Home(home) = &self.tenant.role
-            && self.view.has_doubt_since(home.proven_epoch)
-        {
-            if self.view.is_settled && !self.view.expects_proof_since(home.proven_epoch) {
-                self.step_down(None);
-            }
-            return;
-        }
-        self.start_round();
-        self.advance_round();
+    /// Returns whether samples of this home are on their way. Destinations would reject them after a successor's.
+    pub(super) fn is_writing(&self) -> bool {
+        self.tenant.has_round() || !self.host.is_delivered()
     }
 
-    fn start_round(&mut self) {
+    /// Steps down if its term is from a log that the cluster has given up.
+    pub(super) fn leave_other_log(&mut self) {
+        if matches!(&self.tenant.role, Role::Home(it) if it.old.is_none() && it.epoch != self.view.epoch())
+        {
+            self.step_down(None);
+        }
+    }
+
+    pub(crate) fn advance_home(&mut self) {
+        if self.tenant.is_old_home() {
+            return self.advance_old_home();
+        }
+        self.leave_other_log();
+        self.start_round();
+        if self.advance_copy() {
+            self.commit();
+        }
+    }
+
+    pub(crate) fn start_round(&mut self) {
         let (view, now) = (self.view, self.now);
         let Role::Home(home) = &mut self.tenant.role else {
             return;
@@ -227,12 +234,11 @@ impl Step<'_> {
             let peer = view.peers.get(id);
             peer.is_none_or(|peer| peer.is_leaving || peer.incarnation != *incarnation)
         };
-        // With a mark of the present epoch, a successor no longer needs the voters of earlier ones.
-        home.needs_poll |= home.announced_epoch != view.epoch();
-        // A new home has no mark of its own to repeat, so its first poll needs a state. Later, a lost or misplaced
+        home.needs_copy |= home.old.is_none() && home.due.is_some() && now >= home.copy_at;
+        // A new home has no version of its own to repeat, so its first commit needs a state. Later, a lost or misplaced
         // copy is replaced before the next collection, because a crash may come first.
         home.needs_copy |= if home.is_unpublished() {
-            home.needs_poll
+            home.needs_commit
         } else {
             best.is_some()
                 && (best != home.best_holder || home.holder.as_ref().is_some_and(is_gone))
@@ -248,22 +254,32 @@ impl Step<'_> {
         home.has_ended = collection == Some(Collection::End);
         // The samples come before the snapshot. A successor with lower values than theirs would make counters fall.
         let has_samples = self.host.hold(collection);
-        let has_state = std::mem::take(&mut home.needs_copy) || has_samples || home.has_ended;
-        if !std::mem::take(&mut home.needs_poll) && !has_state {
+        let needs_version = std::mem::take(&mut home.needs_copy) || home.has_ended;
+        let has_state = needs_version || has_samples;
+        if !std::mem::take(&mut home.needs_commit) && !has_state {
             return;
         }
-        if has_state {
-            home.tenure.add(self.host.snapshot(), home.proven_epoch);
+        let may_repeat = home.old.is_none()
+            && !needs_version
+            && !home.is_unpublished()
+            && home
+                .holder
+                .as_ref()
+                .map_or(best.is_none(), |it| !is_gone(it));
+        let mut copy = Copying::Unneeded;
+        if let Some(snapshot) = has_state.then(|| self.host.snapshot())
+            && !(may_repeat && home.tenure.repeat(&snapshot))
+        {
+            home.tenure.add(snapshot, home.epoch);
             (home.best_holder, home.holder) = (best, None);
+            if !home.has_ended {
+                (copy, home.copy_at) = (Copying::DueAt(now), now + COPY_LIFETIME / 3);
+            }
         }
-        let has_copy = has_state && !home.has_ended;
         home.round = Some(Round {
-            poll: Poll::new(self.host, view, home.proven_epoch, now),
-            copy: if has_copy {
-                Copying::DueAt(now)
-            } else {
-                Copying::Unneeded
-            },
+            number: self.host.next_number(),
+            commit_at: Duration::ZERO,
+            copy,
             has_samples,
             failures: 0,
             started: now,
@@ -271,30 +287,25 @@ impl Step<'_> {
         });
     }
 
-    fn advance_round(&mut self) {
-        let (view, now, patience) = (self.view, self.now, self.state_patience());
+    /// Sends the copy of the round if that is due. Returns whether the round is ready for its commit.
+    pub(crate) fn advance_copy(&mut self) -> bool {
+        let (view, now) = (self.view, self.now);
         let Role::Home(home) = &mut self.tenant.role else {
-            return;
+            return false;
         };
         let state = home.state();
-        let Some(round) = &mut home.round else { return };
-        // Votes count only within one epoch. The time without a quorum must not use up the round's patience.
-        let is_interrupted = round.poll.epoch != view.epoch() || !view.own.has_quorum;
-        if is_interrupted {
-            round.poll = Poll::new(self.host, view, home.proven_epoch, now);
-            (round.started, round.failures) = (now, 0);
-            // The answer to that copy has the number of the old poll, and will be ignored.
-            if let Copying::SentTo(_) = round.copy {
-                round.copy = Copying::DueAt(now);
-            }
-        }
+        let Some(round) = &mut home.round else {
+            return false;
+        };
+        // The time without a quorum must not use up the round's patience.
         if !view.own.has_quorum {
-            return;
+            (round.started, round.failures) = (now, 0);
+            return false;
         }
         if let Copying::DueAt(at) = round.copy
             && at <= now
         {
-            // The mark alone is enough to write. It keeps the next home from continuing an older copy.
+            // The commit alone is enough to write. It keeps the next home from continuing an older copy.
             let gives_up = round.failures >= 2 && now >= round.started + 2 * COPY_TIMEOUT;
             round.copy = match holders(view, self.order).cycle().nth(round.failures) {
                 Some((to, _)) if !gives_up => {
@@ -305,53 +316,34 @@ impl Step<'_> {
                         self.host,
                         view,
                         to,
-                        Kind::Copy(state.clone()),
-                        Ticket::Copy(round.poll.number),
+                        Kind::Copy(state),
+                        Ticket::Copy(round.number),
                     );
                     Copying::SentTo(to.clone())
                 }
                 _ => Copying::Failed,
             };
         }
-        if let Copying::DueAt(_) | Copying::SentTo(_) = round.copy {
-            return;
-        }
-        let poll = &mut round.poll;
-        if poll.has_quorum(view) && view.is_covered_since(home.proven_epoch, &poll.accepted) {
-            self.publish(state.mark);
-        } else if poll.is_over(view, patience, now) && view.is_settled {
-            // The voters that do not answer could have elected another home.
-            self.step_down(None);
-        } else {
-            poll.ask(
-                &poll.missing(view),
-                &Kind::Mark(state.mark),
-                self.host,
-                view,
-                now,
-            );
-        }
+        !matches!(round.copy, Copying::DueAt(_) | Copying::SentTo(_))
     }
 
-    pub(super) fn round_answered(&mut self, by: &str, poll: u64, is_copy: bool, answer: &Answer) {
+    pub(crate) fn round_answered(&mut self, by: &str, number: u64, is_copy: bool, answer: &Answer) {
         let Role::Home(home) = &mut self.tenant.role else {
             return;
         };
-        let Some(round) = home
-            .round
-            .as_mut()
-            .filter(|round| round.poll.number == poll)
-        else {
+        let Some(round) = home.round.as_mut().filter(|round| round.number == number) else {
             return;
         };
         if answer.outcome == Outcome::Rejected {
             self.step_down(Some(by));
             return self.note_home(answer.home.clone().or_else(|| Some(by.to_owned())));
         }
-        if std::mem::take(&mut round.starts_at_answer) {
-            (round.started, round.poll.started) = (self.now, self.now);
+        if let Some(old) = &mut home.old {
+            old.count_vote(by, answer, round.starts_at_answer, self.now);
         }
-        round.poll.record(by, answer, self.now);
+        if std::mem::take(&mut round.starts_at_answer) {
+            round.started = self.now;
+        }
         if is_copy && answer.outcome == Outcome::Accepted {
             round.copy = Copying::Confirmed;
             let incarnation = self.view.peers.get(by).map_or(0, |peer| peer.incarnation);
@@ -369,39 +361,66 @@ impl Step<'_> {
             };
         } else if is_copy {
             round.copy = Copying::DueAt(self.now + RETRY_PAUSE / 2);
-            // A failure at once is usually a generator that has not heard of the new epoch yet. The next one may be
+            // A failure at once is usually a generator that has not heard of the new log yet. The next one may be
             // in this zone.
             round.failures += usize::from(self.now >= round.started + COPY_TIMEOUT);
         }
         self.advance_home();
     }
 
-    /// Ends the round of a mark that a quorum has.
-    fn publish(&mut self, mark: Mark) {
+    fn commit(&mut self) {
+        let Role::Home(home) = &mut self.tenant.role else {
+            return;
+        };
+        let mark = home.state().mark;
+        if let Some(round) = home.round.as_mut().filter(|it| it.commit_at <= self.now) {
+            round.commit_at = Duration::MAX;
+            let commit = Operation::Commit(consensus::Collection {
+                number: mark.version.number,
+                last_sample_ms: mark.last_sample_ms,
+                holder: home.holder.clone().map(|(id, _)| id),
+                reserved_ms: mark.reserved_ms,
+            });
+            self.host.propose(mark.version.term, commit, round.number);
+        }
+    }
+
+    pub(super) fn commit_decided(&mut self, number: u64, answer: Option<consensus::Answer>) {
+        let Role::Home(home) = &mut self.tenant.role else {
+            return;
+        };
+        let Some(round) = home.round.as_mut().filter(|it| it.number == number) else {
+            return;
+        };
+        match answer {
+            None => round.commit_at = self.now + RETRY_PAUSE,
+            Some(answer) if answer.outcome() == consensus::Outcome::Accepted => self.publish(),
+            Some(answer) => {
+                let record = answer.record.unwrap_or_default();
+                self.step_down(record.home.as_deref());
+                self.learn(record.home.as_deref(), record.term);
+            }
+        }
+    }
+
+    /// Ends a round that is confirmed, and releases its samples.
+    pub(crate) fn publish(&mut self) {
         let Role::Home(home) = &mut self.tenant.role else {
             return;
         };
         let Some(round) = home.round.take() else {
             return;
         };
-        // The home's own vote is part of the quorum, so it needs the bound and the mark before any sample leaves.
-        self.host.raise_sample_bound(mark.last_sample_ms);
-        let now_ms = self.host.now_ms();
-        self.tenant.vote.record(mark, &self.view.id, now_ms);
-        self.tenant.vote.epoch = self.tenant.vote.epoch.max(round.poll.epoch);
-        (home.published, home.announced_epoch, home.proven_epoch) =
-            (mark.version, mark.epoch, round.poll.epoch);
-        // A new epoch takes two rounds: the first one is the proof, and the second one puts it in the voters'
-        // marks.
-        home.needs_poll |= home.announced_epoch != home.proven_epoch;
+        let State { mark, ancestry, .. } = home.state();
+        home.published = mark.version;
         home.tenure.confirm(round.has_samples || home.has_ended);
         if round.has_samples {
-            self.host.write(round.copy == Copying::Confirmed);
+            self.host.write(home.holder.is_some());
             if round.copy == Copying::Failed && round.failures > 0 {
                 self.host.report(Event::WrittenWithoutCopy);
             }
         }
-        // Older copies are freed only now. Until the quorum had this mark, a successor could have continued them.
+        // Older copies are freed only now. Until this commit, a successor could have continued them.
         let holder = home.holder.iter().map(|(id, _)| id.clone()).collect();
         for outdated in std::mem::replace(&mut home.holders, holder).difference(&home.holders) {
             send(
@@ -412,7 +431,6 @@ impl Step<'_> {
                 Ticket::None,
             );
         }
-        let ancestry = home.ancestry();
         self.settle_before(mark.version, Some(&ancestry));
     }
 }

@@ -10,29 +10,29 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Step, Tenant};
+use super::{Step, Tenant, is_older};
+use crate::NodeId;
 use crate::host::Need;
-use crate::limits::{DOUBT_TIME, INCREMENTS_INTERVAL, MAX_RELAYED, RETRY_PAUSE};
+use crate::limits::{DOUBT_TIME, INCREMENTS_INTERVAL, MAX_RELAYED, RECEIPT_LIFETIME, RETRY_PAUSE};
 use crate::messages::{Answer, Increments, Kind, Outcome, Ticket};
-use crate::roster::NodeId;
 
 /// Increments that no other generator has confirmed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counts {
     /// The increments.
     pub increments: Increments,
-    /// The generator that may have taken them, and the epoch at that time.
+    /// The generator that may have taken them, and the time of the first call, in milliseconds since the Unix epoch.
     pub sent_to: Option<(NodeId, u64)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Outgoing {
+pub(crate) struct Outgoing {
     /// Increments for any home, oldest first.
     queue: VecDeque<Increments>,
     /// Increments that wait for the decision of one generator.
     offers: BTreeMap<NodeId, Offer>,
     /// A generator that reaches a home which this one does not.
-    pub(super) relay: Option<NodeId>,
+    pub(crate) relay: Option<NodeId>,
     send_at: Duration,
     take_at: Duration,
     /// Since when counts have waited for a home.
@@ -158,7 +158,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn send_increments(&mut self) {
+    pub(crate) fn send_increments(&mut self) {
         self.repeat_offers();
         if self.tenant.is_home() && !self.host.is_closed() {
             for increments in std::mem::take(&mut self.tenant.outgoing.queue) {
@@ -216,7 +216,7 @@ impl Step<'_> {
         );
         let offer = Offer {
             increments,
-            epoch: self.view.epoch(),
+            epoch: self.stamp(),
             since: self.now,
             retry_at: Duration::MAX,
             is_first_call: true,
@@ -231,6 +231,8 @@ impl Step<'_> {
             if offer.retry_at <= self.now {
                 if peer.is_some_and(|peer| peer.memory != increments.for_memory)
                     || self.view.has_dropped(offer.epoch)
+                    || self.view.log.is_some()
+                        && is_older(offer.epoch, RECEIPT_LIFETIME / 2, self.host.now_ms())
                     || self.now >= offer.since + DOUBT_TIME
                 {
                     self.report_lost(increments.spans);

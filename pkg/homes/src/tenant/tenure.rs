@@ -9,7 +9,7 @@ use crate::messages::{Mark, State, Version};
 /// The states of one term that a successor may continue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Tenure {
-    /// The last one that a quorum has confirmed, or the first of the term. At most two later ones follow: that of
+    /// The last confirmed one, or the first of the term. At most two later ones follow: that of
     /// an unfinished round, and the final one.
     pub states: Vec<State>,
     /// The number of the last state that a destination or another term may have.
@@ -19,7 +19,7 @@ pub struct Tenure {
 }
 
 impl Tenure {
-    pub(super) fn begin(term: u64, continued: Option<State>) -> Self {
+    pub(crate) fn begin(term: u64, continued: Option<State>) -> Self {
         let parent = continued.as_ref().map(|state| state.mark.version);
         let mut first = continued.unwrap_or_default();
         first.ancestry.extend(parent);
@@ -33,13 +33,13 @@ impl Tenure {
         }
     }
 
-    pub(super) fn term(&self) -> u64 {
+    pub(crate) fn term(&self) -> u64 {
         self.states
             .first()
             .map_or(0, |state| state.mark.version.term)
     }
 
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         Snapshot {
             body,
@@ -67,8 +67,21 @@ impl Tenure {
         });
     }
 
-    /// Drops all states but the last, whose mark a quorum has.
-    pub(super) fn confirm(&mut self, is_written: bool) {
+    /// Gives the last state the times of a snapshot, if that has no other change. Returns whether it did.
+    pub(super) fn repeat(&mut self, snapshot: &Snapshot) -> bool {
+        let last = self.states.last_mut();
+        let Some(last) = last.filter(|it| snapshot.spans == 0 && it.body == snapshot.body) else {
+            return false;
+        };
+        (last.mark.last_sample_ms, last.mark.reserved_ms) =
+            (snapshot.last_sample_ms, snapshot.reserved_ms);
+        // The host may keep this buffer, too.
+        last.body = snapshot.body.clone();
+        true
+    }
+
+    /// Drops all states but the last, which is confirmed.
+    pub(crate) fn confirm(&mut self, is_written: bool) {
         self.states.drain(..self.states.len().saturating_sub(1));
         if let Some(state) = self.states.last() {
             self.shared = state.mark.version.number;
@@ -85,7 +98,7 @@ impl Tenure {
             .map_or(0, |last| last.spans.saturating_sub(self.written_spans))
     }
 
-    pub(super) fn state(&self, number: u64) -> Option<&State> {
+    pub(crate) fn state(&self, number: u64) -> Option<&State> {
         self.states
             .iter()
             .find(|state| state.mark.version.number == number)
@@ -107,7 +120,7 @@ impl Tenure {
 
 impl Step<'_> {
     /// Keeps an ended term.
-    pub(super) fn keep(&mut self, tenure: Tenure) {
+    pub(crate) fn keep(&mut self, tenure: Tenure) {
         self.tenant.tenures.push(tenure);
         if self.tenant.tenures.len() > MAX_TENURES {
             let oldest = self.tenant.tenures.remove(0);
@@ -116,7 +129,7 @@ impl Step<'_> {
     }
 
     /// Notes that another term may continue a state.
-    pub(super) fn note_shared(&mut self, state: Option<&State>) {
+    pub(crate) fn note_shared(&mut self, state: Option<&State>) {
         let Some(Version { term, number }) = state.map(|state| state.mark.version) else {
             return;
         };
@@ -130,16 +143,22 @@ impl Step<'_> {
         }
     }
 
-    /// Frees all states before a version that a quorum has confirmed, because no home will continue them. Counts
+    /// Frees all states before a confirmed version, because no home will continue them. Counts
     /// that only they have become increments.
-    pub(super) fn settle_before(&mut self, published: Version, ancestry: Option<&[Version]>) {
+    pub(crate) fn settle_before(&mut self, published: Version, ancestry: Option<&[Version]>) {
         self.forget_copy_before(published);
-        let ended = self
-            .tenant
-            .tenures
-            .extract_if(.., |tenure| tenure.term() < published.term);
+        // The terms of another log say nothing about this one, and none of its states continues.
+        let view = self.view;
+        let is_foreign = |state: &State| view.is_foreign(state.mark.epoch) && published.term > 0;
+        self.tenant.copy.take_if(|copy| is_foreign(&copy.state));
+        let is_foreign = |tenure: &Tenure| tenure.states.last().is_some_and(is_foreign);
+        let ended = self.tenant.tenures.extract_if(.., |tenure| {
+            tenure.term() < published.term || is_foreign(tenure)
+        });
         for tenure in ended.collect::<Vec<_>>() {
-            let continued = ancestry.and_then(|ancestry| tenure.continued_in(ancestry));
+            let continued = ancestry
+                .filter(|_| !is_foreign(&tenure))
+                .and_then(|ancestry| tenure.continued_in(ancestry));
             // Without a known ancestor, only the counts after the last shared state are certain to be nowhere else.
             let base = continued.or(tenure.state(tenure.shared));
             let Some((base, last)) = base.zip(tenure.states.last()) else {
@@ -164,7 +183,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn report_lost(&mut self, spans: u64) {
+    pub(crate) fn report_lost(&mut self, spans: u64) {
         if spans > 0 {
             self.host.report(Event::PossiblyLost(spans));
         }

@@ -52,7 +52,7 @@ impl Tenant {
         let mut tenures: Vec<_> = self.all_tenures().cloned().collect();
         let mut outgoing = self.outgoing.clone();
         match (live, &self.role, tenures.last_mut()) {
-            (Some(live), Role::Home(home), Some(tenure)) => tenure.add(live, home.proven_epoch),
+            (Some(live), Role::Home(home), Some(tenure)) => tenure.add(live, home.epoch),
             (Some(live), ..) => outgoing.add(live.body, live.spans),
             (None, ..) => {}
         }

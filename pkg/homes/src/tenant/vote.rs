@@ -1,4 +1,4 @@
-//! The generator as a voter (an acceptor, in Paxos): it promises terms, and stores marks and copies.
+//! The generator as a follower: it notes the highest term, answers candidates, and holds the copy of another home.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,53 +7,39 @@ use serde::{Deserialize, Serialize};
 
 use super::increments::Receipt;
 use super::{Role, Step, Tenant};
+use crate::NodeId;
 use crate::host::Need;
 use crate::limits::{COPY_LIFETIME, PATIENCE, RETRY_PAUSE};
 use crate::messages::{Answer, Mark, Outcome, State, Version};
-use crate::roster::NodeId;
 
 /// The promises of a generator about a tenant. It must remember them for as long as it has the same memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Vote {
-    /// The last epoch in which it was used.
-    pub(super) epoch: u64,
+    /// The time of its last use, in milliseconds since the Unix epoch.
+    pub(crate) epoch: u64,
     /// The highest term that it has seen. It rejects lower ones.
-    pub(super) promised: u64,
-    /// The generator with that term.
-    pub(super) promised_to: NodeId,
-    pub(super) mark: Mark,
+    pub(crate) promised: u64,
+    /// The generator with that term; empty if it is unknown.
+    pub(crate) promised_to: NodeId,
+    /// The last mark of the old voting. On the log, this and the next two fields do not change.
+    pub(crate) mark: Mark,
     /// The home that has sent the mark. Unless it has crashed, it has that state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) marked_by: Option<NodeId>,
+    pub(crate) marked_by: Option<NodeId>,
     /// When the mark has arrived, if it reserves the tenant, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    reserved_at_ms: Option<i64>,
+    pub(crate) reserved_at_ms: Option<i64>,
     /// The decision on the last increments of each generator.
     pub(super) receipts: BTreeMap<NodeId, Receipt>,
 }
 
 /// The state of another home.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct StoredCopy {
-    pub(super) state: State,
+pub(crate) struct StoredCopy {
+    pub(crate) state: State,
     /// The id and incarnation of that home.
     source: (NodeId, Option<u64>),
     expires: Duration,
-}
-
-impl Vote {
-    /// Returns the time of the last sample that it has confirmed, in milliseconds since the Unix epoch.
-    pub fn last_sample_ms(&self) -> i64 {
-        self.mark.last_sample_ms
-    }
-
-    pub(super) fn record(&mut self, mark: Mark, home: &str, now_ms: i64) {
-        // A delayed call can bring an earlier mark of the same term.
-        if mark >= self.mark {
-            (self.mark, self.marked_by) = (mark, Some(home.to_owned()));
-            self.reserved_at_ms = (mark.reserved_ms > 0).then_some(now_ms);
-        }
-    }
 }
 
 impl Tenant {
@@ -67,10 +53,15 @@ impl Tenant {
 }
 
 impl Step<'_> {
-    pub(super) fn answer_probe(&mut self, sender: &str, lacks_processors: bool) -> Answer {
+    pub(crate) fn answer_probe(&mut self, sender: &str, lacks_processors: bool) -> Answer {
         let (patience, now) = (self.state_patience(), self.now);
-        let is_claiming =
-            matches!(&self.tenant.role, Role::Claiming(it) if it.is_in_time(patience, now));
+        // Other candidates should wait. Large states take longer than the pause between two probes.
+        let is_claiming = self.tenant.is_claiming()
+            && self
+                .tenant
+                .role
+                .poll()
+                .is_some_and(|it| now < it.started + patience + PATIENCE);
         // The sender would end the series. This generator continues them once it has counts.
         let is_fitter =
             lacks_processors && !self.host.lacks_processors() && self.order.contains(&self.view.id);
@@ -95,30 +86,7 @@ impl Step<'_> {
         }
     }
 
-    /// Returns whether a candidate must wait for a home that has a backlog of samples, but cannot object itself.
-    /// Destinations would reject that backlog after the samples of a successor.
-    pub(super) fn is_reserved_against(&self, candidate: &str) -> bool {
-        self.reserving_home()
-            .is_some_and(|home| home != candidate && self.view.may_work_again(home))
-    }
-
-    /// Returns the other generator that a candidate must ask. After a pause, only the reservation may still name it.
-    pub(super) fn home_to_ask(&self) -> Option<&NodeId> {
-        self.reserving_home()
-            .filter(|home| **home != self.view.id && self.view.is_usable(home))
-            .or(self.usable_home())
-    }
-
-    fn reserving_home(&self) -> Option<&NodeId> {
-        let vote = &self.tenant.vote;
-        // The distance is absolute, so that a clock which is set back cannot prolong the wait by hours.
-        let is_valid = self.host.now_ms().abs_diff(vote.reserved_at_ms?) < vote.mark.reserved_ms
-            // A later promise has ended the term of that home.
-            && vote.mark.version.term == vote.promised;
-        vote.marked_by.as_ref().filter(|_| is_valid)
-    }
-
-    pub(super) fn answer_claim(
+    pub(crate) fn answer_claim(
         &mut self,
         sender: &str,
         term: u64,
@@ -129,12 +97,15 @@ impl Step<'_> {
         if term < vote.promised || term == vote.promised && vote.promised_to != sender {
             return self.reply(Outcome::Rejected);
         }
-        if self.keeps_tenant_from(sender, lacks_processors) {
+        if self.view.log.is_none() && self.keeps_tenant_from(sender, lacks_processors) {
             return self.reply(Outcome::Occupied);
         }
-        // A stop would encode the final states of all tenants at once. The candidate repeats its claim. Without a
-        // quorum, the rounds that have the memory cannot end.
-        if self.tenant.is_home() && self.view.own.has_quorum && !self.host.reserve(Need::Round) {
+        // The home may have collected since the probe, and a stop would encode the final states of all tenants at
+        // once. The candidate asks again. Without a quorum, rounds cannot end.
+        if self.tenant.is_home()
+            && self.view.own.has_quorum
+            && (self.is_writing() || !self.host.reserve(Need::Round))
+        {
             return Answer::default();
         }
         // A home steps down here, so that the answer has its final state.
@@ -151,18 +122,7 @@ impl Step<'_> {
         }
     }
 
-    pub(super) fn answer_mark(&mut self, sender: &str, mark: Mark) -> Answer {
-        if mark.version.term < self.tenant.vote.promised {
-            return self.reply(Outcome::Rejected);
-        }
-        self.follow(sender, mark.version.term);
-        // A crash loses the mark, so the bound must cover it before the home gets this vote.
-        self.host.raise_sample_bound(mark.last_sample_ms);
-        self.tenant.vote.record(mark, sender, self.host.now_ms());
-        self.reply(Outcome::Accepted)
-    }
-
-    pub(super) fn answer_copy(&mut self, sender: &str, state: State) -> Answer {
+    pub(crate) fn answer_copy(&mut self, sender: &str, state: State) -> Answer {
         // A stop or a deletion would lose the copy. Without a decision, the home tries another generator.
         if self.host.is_closed() {
             return Answer::default();
@@ -171,44 +131,54 @@ impl Step<'_> {
             body: &state.body,
             replaced: self.tenant.copy().map_or(0, |copy| copy.body.len()),
         };
-        // A replaced home must still get its rejection.
-        if state.mark.version.term >= self.tenant.vote.promised && !self.host.reserve(need) {
+        if state.mark.version.term < self.tenant.vote.promised {
+            return self.reply(Outcome::Rejected);
+        }
+        if !self.host.reserve(need) {
             return self.reply(Outcome::Occupied);
         }
-        let answer = self.answer_mark(sender, state.mark);
-        if answer.outcome == Outcome::Accepted {
-            self.forget_copy_before(state.mark.version);
-            let incarnation = self.view.peers.get(sender).map(|peer| peer.incarnation);
-            // A delayed call must not replace a newer copy.
-            self.tenant.copy.get_or_insert(StoredCopy {
-                state,
-                source: (sender.to_owned(), incarnation),
-                expires: self.now + COPY_LIFETIME,
-            });
+        self.follow(sender, state.mark.version.term);
+        self.record_old_mark(sender, state.mark);
+        self.forget_copy_before(state.mark.version);
+        let incarnation = self.view.peers.get(sender).map(|peer| peer.incarnation);
+        // A delayed call must not replace a newer copy.
+        self.tenant.copy.get_or_insert(StoredCopy {
+            state,
+            source: (sender.to_owned(), incarnation),
+            expires: self.now + COPY_LIFETIME,
+        });
+        self.reply(Outcome::Accepted)
+    }
+
+    /// Notes a term that the log or a third generator reports, if it is news.
+    pub(crate) fn learn(&mut self, home: Option<&str>, term: u64) {
+        if term > self.tenant.vote.promised {
+            self.follow(home.unwrap_or_default(), term);
+            self.note_home(home.map(str::to_owned));
         }
-        answer
     }
 
     /// Accepts the term of another generator, and ends any own term or claim.
-    fn follow(&mut self, sender: &str, term: u64) {
+    pub(crate) fn follow(&mut self, sender: &str, term: u64) {
         let is_new = term > self.tenant.vote.promised;
         self.promise(sender, term);
         match &self.tenant.role {
             Role::Home(_) => self.step_down(Some(sender)),
-            Role::Probing(_) | Role::Claiming(_) if is_new => {
+            Role::Helper => {}
+            // The log may give its claim a still higher term.
+            Role::Claiming(claiming) if claiming.record.is_none() => {}
+            Role::OldClaiming(claiming) if claiming.term <= term => {
                 self.give_up(RETRY_PAUSE, Some(sender))
             }
-            Role::Claiming(claiming) if claiming.term <= term => {
-                self.give_up(RETRY_PAUSE, Some(sender))
-            }
-            Role::Helper | Role::Probing(_) | Role::Claiming(_) => {}
+            _ if is_new => self.give_up(RETRY_PAUSE, Some(sender)),
+            _ => {}
         }
         self.tenant.home = Some(sender.to_owned());
     }
 
-    pub(super) fn promise(&mut self, to: &str, term: u64) {
-        let vote = &mut self.tenant.vote;
-        vote.epoch = vote.epoch.max(self.view.epoch());
+    pub(crate) fn promise(&mut self, to: &str, term: u64) {
+        let (stamp, vote) = (self.stamp(), &mut self.tenant.vote);
+        vote.epoch = vote.epoch.max(stamp);
         vote.promised = term;
         to.clone_into(&mut vote.promised_to);
     }
@@ -219,7 +189,10 @@ impl Step<'_> {
         let newest = self.tenant.newest_state()?;
         let own = self.tenant.tenures.last();
         match own.filter(|tenure| tenure.term() == newest.mark.version.term) {
-            Some(tenure) if self.view.has_doubt_since(newest.mark.epoch) => {
+            Some(tenure)
+                if self.view.is_foreign(newest.mark.epoch)
+                    || self.view.has_doubt_since(newest.mark.epoch) =>
+            {
                 // The state with the number 0 has the mark of its parent.
                 tenure.state(tenure.shared).filter(|_| tenure.shared > 0)
             }
@@ -228,7 +201,7 @@ impl Step<'_> {
     }
 
     /// Returns whether it has a copy whose home cannot write.
-    pub(super) fn has_orphaned_copy(&self) -> bool {
+    pub(crate) fn has_orphaned_copy(&self) -> bool {
         self.tenant.copy.as_ref().is_some_and(|copy| {
             let (id, incarnation) = &copy.source;
             let home = self.view.peers.get(id).filter(|peer| peer.has_quorum);
@@ -236,14 +209,14 @@ impl Step<'_> {
         })
     }
 
-    pub(super) fn forget_copy_before(&mut self, version: Version) {
+    pub(crate) fn forget_copy_before(&mut self, version: Version) {
         self.tenant
             .copy
             .take_if(|copy| copy.state.mark.version < version);
     }
 
-    /// Frees an old copy, unless it waits for the next home. Its mark stays.
-    pub(super) fn expire_copy(&mut self) {
+    /// Frees an old copy, unless it waits for the next home.
+    pub(crate) fn expire_copy(&mut self) {
         if !self.has_orphaned_copy() {
             self.tenant.copy.take_if(|copy| {
                 self.now >= copy.expires && !self.host.needs_copy(&copy.state.body)

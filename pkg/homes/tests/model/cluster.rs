@@ -1,15 +1,19 @@
-//! Three generators, the network between them, and a destination that judges their samples.
+//! Three generators, the network between them, the table of their log, and a destination that judges their samples.
+
+mod log;
 
 use spanmill_homes::Ticket;
 
 use crate::Bug;
 use crate::host::{Sample, Spans, TWICE};
-use crate::node::{Facts, Node, Opinion, Process};
+use crate::node::{Condition, EPOCH_MS, Facts, Node, Opinion, Origin, Process};
 use crate::steps::{Body, Id, Input, Message, Steps};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Violation {
     CounterFell,
+    /// A state has continued after a deletion, an expiry or the loss of its log.
+    Revived,
     NeedlessReset,
     TimestampsOverlap,
     CountedTwice,
@@ -25,7 +29,9 @@ pub(crate) enum Action {
     Lose(Id),
     /// A call fails, but its request can still arrive.
     Delay(Id),
-    /// A generator learns of the present processes and roster.
+    /// A proposal will arrive twice.
+    Repeat(Id),
+    /// A generator learns of the present processes, roster and log.
     Learn(usize),
     Push(usize),
     Collect(usize),
@@ -42,6 +48,14 @@ pub(crate) enum Action {
         without: usize,
         voters: u8,
     },
+    /// All generators but this one choose the last roster.
+    Switch(usize),
+    /// A new log replaces the present one.
+    LoseLog,
+    /// A day passes without a commit.
+    Expire,
+    Delete(usize),
+    Set(usize, Condition),
     /// All messages arrive, and those that they cause.
     Drain,
     /// The same, but calls between the two generators with these bits fail.
@@ -52,9 +66,14 @@ pub(crate) enum Action {
 pub(crate) struct Cluster {
     nodes: [Id; 3],
     facts: Id,
+    records: Id,
+    /// The time of the slowest clock.
+    clock_ms: i64,
+    /// The spans that no term after this one may write.
+    ended: (u64, Spans),
     /// The messages on their way, sorted.
     pub(crate) network: Vec<Id>,
-    samples: Id,
+    pub(crate) samples: Id,
     pushed: Spans,
     written: Spans,
     crashed: Spans,
@@ -64,7 +83,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(steps: &mut Steps, bug: Option<Bug>) -> Self {
+    pub(crate) fn new(steps: &mut Steps, bug: Option<Bug>, is_on_log: bool) -> Self {
         let process = Process {
             incarnation: 1,
             memory: 1,
@@ -72,11 +91,14 @@ impl Cluster {
         };
         let facts = Facts {
             processes: [process; 3],
-            epochs: vec![[1; 3]],
+            epochs: vec![[1; 3]; usize::from(!is_on_log)],
+            log: is_on_log.then_some((Origin::First, EPOCH_MS)),
         };
         Self {
             nodes: [0, 1, 2].map(|own| steps.nodes.intern(Node::new(own, facts.clone(), bug))),
             facts: steps.facts.intern(facts),
+            records: steps.records.intern(consensus::Table::default()),
+            clock_ms: EPOCH_MS,
             samples: steps.samples.intern(Vec::new()),
             ..Self::default()
         }
@@ -91,8 +113,13 @@ impl Cluster {
             Action::Deliver(_) | Action::Lose(_) | Action::Drain | Action::DrainWithCut(_) => true,
             Action::Delay(id) => {
                 let message = &steps.messages[id];
-                matches!(message.body, Body::Request(_)) && message.ticket != Ticket::None
+                matches!(message.body, Body::Request(_) | Body::Proposal(..))
+                    && message.ticket != Ticket::None
             }
+            Action::Repeat(id) => matches!(steps.messages[id].body, Body::Proposal(..)),
+            Action::LoseLog | Action::Expire => facts.log.is_some(),
+            // Without the log, only the times of deletions keep a state from returning, and the model has none.
+            Action::Delete(node) => living(node).is_some_and(|node| node.facts.log.is_some()),
             Action::Learn(node) => living(node).is_some_and(|node| node.facts != *facts),
             Action::Collect(node) => living(node).is_some_and(|node| node.tenant.is_home()),
             Action::Believe(node, opinion) => {
@@ -100,10 +127,12 @@ impl Cluster {
             }
             Action::Push(node)
             | Action::Tick(node, _)
+            | Action::Set(node, _)
             | Action::Crash(node)
             | Action::Kill(node)
             | Action::Restart(node) => living(node).is_some(),
-            Action::NewEpoch { without, .. } => {
+            Action::NewEpoch { .. } | Action::Switch(_) if facts.log.is_some() => false,
+            Action::NewEpoch { without, .. } | Action::Switch(without) => {
                 let memories = facts.epochs.last().unwrap();
                 let voters = (0..3).filter(|node| memories[*node] != 0);
                 let agreeing = voters.clone().filter(|node| {
@@ -121,7 +150,8 @@ impl Cluster {
                 let message = &steps.messages[id];
                 let to = match message.body {
                     Body::Request(_) => message.callee,
-                    Body::Answer(_) => message.caller,
+                    Body::Answer(_) | Body::Decision(_) => message.caller,
+                    Body::Proposal(..) => return self.commit(steps, id),
                 };
                 if self.is_dead(steps, to) {
                     return self.apply(steps, Action::Lose(id));
@@ -137,6 +167,15 @@ impl Cluster {
                 self.abandon(steps, id);
                 self.input(steps, steps.messages[id].caller, Input::Timeout(id));
             }
+            Action::Repeat(id) => {
+                self.abandon(steps, id);
+                self.send(id);
+            }
+            Action::Switch(without) => self.start_log(steps, Origin::First, without),
+            Action::LoseLog => self.start_log(steps, Origin::Loss, 3),
+            Action::Expire => self.expire(steps),
+            Action::Delete(node) => self.input(steps, node, Input::Delete),
+            Action::Set(node, condition) => self.input(steps, node, Input::Set(condition)),
             Action::Learn(node) => self.learn(steps, node, steps.nodes[self.nodes[node]].opinion),
             Action::Push(node) => {
                 let spans = 3 * self.pushed + 1;
@@ -158,15 +197,7 @@ impl Cluster {
                 self.change_facts(steps, |facts| facts.processes[node].is_dead = true);
             }
             Action::NewEpoch { without, voters } => {
-                for node in 0..3 {
-                    self.input(
-                        steps,
-                        node,
-                        Input::EndEpoch {
-                            has_voted: node != without,
-                        },
-                    );
-                }
+                self.end_epoch(steps, without, EPOCH_MS);
                 self.change_facts(steps, |facts| {
                     let memory = |node: usize| facts.processes[node].memory * (voters >> node & 1);
                     facts.epochs.push([0, 1, 2].map(memory));
@@ -189,10 +220,23 @@ impl Cluster {
         }
     }
 
+    fn end_epoch(&mut self, steps: &mut Steps, without: usize, ms: i64) {
+        self.clock_ms += ms;
+        for node in 0..3 {
+            let has_voted = node != without;
+            self.input(steps, node, Input::EndEpoch { has_voted, ms });
+        }
+    }
+
     /// Ends all faults, except that the two generators in the bits of `cut` do not reach each other.
     fn end_faults(&mut self, steps: &mut Steps, cut: u8) {
-        let Facts { processes, epochs } = &steps.facts[self.facts];
-        let mut voters = processes.iter().zip(epochs.last().unwrap());
+        let Facts {
+            processes,
+            epochs,
+            log,
+        } = &steps.facts[self.facts];
+        let memories = epochs.last().filter(|_| log.is_none());
+        let mut voters = processes.iter().zip(memories.into_iter().flatten());
         if voters.any(|(process, memory)| !process.is_dead && process.memory != *memory) {
             self.apply(
                 steps,
@@ -349,7 +393,7 @@ impl Cluster {
             ticket: Ticket::None,
             ..steps.messages[id].clone()
         };
-        if let Body::Request(_) = message.body {
+        if let Body::Request(_) | Body::Proposal(..) = message.body {
             self.send(steps.messages.intern(message));
         }
     }
@@ -388,6 +432,9 @@ impl Cluster {
         for (earlier, later) in samples.iter().zip(&samples[1..]) {
             if earlier.ms == later.ms || earlier.term > later.term {
                 return Err(Violation::TimestampsOverlap);
+            }
+            if later.term > self.ended.0 && later.value & self.ended.1 != 0 {
+                return Err(Violation::Revived);
             }
             if later.value & TWICE != 0 {
                 return Err(Violation::CountedTwice);

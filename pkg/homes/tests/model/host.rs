@@ -1,6 +1,7 @@
 //! A host with one counter, whose value shows which pushes it has counted.
 
 use bytes::Bytes;
+use consensus::Operation;
 use spanmill_homes::{Collection, Event, Host, Increments, Request, Snapshot, Ticket};
 
 use crate::Bug;
@@ -23,6 +24,8 @@ pub(crate) struct Sample {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Effects {
     pub(crate) requests: Vec<(usize, Request, Ticket)>,
+    /// The expected term, the operation and the number of each command.
+    pub(crate) commands: Vec<(u64, Operation, u64)>,
     pub(crate) samples: Vec<Sample>,
     /// The spans that were reported as possibly lost.
     pub(crate) reported: Spans,
@@ -35,6 +38,9 @@ pub(crate) struct Counter {
     pub(crate) bug: Option<Bug>,
     pub(crate) clock_ms: i64,
     pub(crate) effects: Effects,
+    /// Whether its destination is down, and whether spans wait in Kafka.
+    pub(crate) has_backlog: bool,
+    pub(crate) has_records: bool,
     number: u64,
     series: Option<Series>,
     /// The spans that are in no snapshot and no increments.
@@ -71,6 +77,10 @@ impl Counter {
         }
     }
 
+    pub(crate) fn delete(&mut self) {
+        (self.series, self.new) = (None, 0);
+    }
+
     pub(crate) fn add(&mut self, spans: Spans) {
         self.new += spans;
         if let Some(series) = &mut self.series {
@@ -89,7 +99,7 @@ impl Host for Counter {
     }
 
     fn is_delivered(&self) -> bool {
-        true
+        !self.has_backlog
     }
 
     fn now_ms(&self) -> i64 {
@@ -103,6 +113,14 @@ impl Host for Counter {
 
     fn send(&mut self, to: &str, request: Request, ticket: Ticket) {
         self.effects.requests.push((index(to), request, ticket));
+    }
+
+    fn propose(&mut self, term: u64, operation: Operation, number: u64) {
+        self.effects.commands.push((term, operation, number));
+    }
+
+    fn expect_backlog(&mut self, _newest: Option<&Bytes>) -> bool {
+        self.has_records
     }
 
     fn become_home(&mut self, state: Option<&Bytes>, after_ms: i64) -> Option<bool> {
@@ -122,6 +140,7 @@ impl Host for Counter {
     }
 
     fn become_helper(&mut self) -> Option<Snapshot> {
+        self.series.as_ref()?;
         let snapshot = self.snapshot();
         self.series = None;
         Some(snapshot)
@@ -134,7 +153,8 @@ impl Host for Counter {
         }
         let zero = (!series.has_zero_sample).then_some(0);
         for value in zero.into_iter().chain([series.value]) {
-            let ms = self.clock_ms.max(series.last_sample_ms + 1);
+            let clock_ms = if self.has_records { 0 } else { self.clock_ms };
+            let ms = clock_ms.max(series.last_sample_ms + 1);
             series.held.push(Sample {
                 ms,
                 term: series.term,
@@ -152,7 +172,7 @@ impl Host for Counter {
             body: encode(series.value, series.has_zero_sample),
             spans: std::mem::take(&mut self.new).into(),
             last_sample_ms: series.last_sample_ms,
-            reserved_ms: 0,
+            reserved_ms: if self.has_backlog { 85_000 } else { 0 },
         }
     }
 

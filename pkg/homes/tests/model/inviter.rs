@@ -52,6 +52,7 @@ impl Candidate {
         let request = Request {
             epoch: 1,
             lacks_processors: false,
+            home: None,
             kind: Kind::Invite(0),
         };
         self.step(|step| _ = step.answer(sender, request));

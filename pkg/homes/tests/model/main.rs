@@ -1,12 +1,13 @@
 //! Model checking of promises 1 to 3 in docs/internals/home-protocol.md, on the real state machine of a tenant.
 //!
 //! A scenario has a first state and a few events. The search tries every order of these events, of all messages,
-//! and of the moments at which generators learn of restarts and rosters. docs/internals/simulation.md has the bounds.
+//! and of the moments at which generators learn of restarts, rosters and logs. docs/internals/simulation.md has the bounds.
 #![cfg(test)]
 
 mod cluster;
 mod host;
 mod inviter;
+mod log;
 mod node;
 mod search;
 mod steps;
@@ -39,6 +40,11 @@ enum Bug {
     ReplacedHomeDiscards,
     TimeoutMeansUnsent,
     VotesNotSaved,
+    TimeoutConfirms,
+    NoVersionInRecord,
+    NoTimeInRecord,
+    NoFirstTerm,
+    ImportNeverEnds,
 }
 
 fn setting(name: &str, default: usize) -> usize {
@@ -134,6 +140,7 @@ fn lossless(scenario: Scenario) -> Scenario {
     }
 }
 
+/// Returns the scenarios of the old voting. Most of them run on the log, too.
 fn scenarios() -> Vec<Scenario> {
     let moved = |node| prefers(node, [2, 0, 1]);
     let epoch_without = |without| NewEpoch {
@@ -292,10 +299,14 @@ fn scenarios() -> Vec<Scenario> {
 
 #[test]
 fn the_rules_hold_in_all_states_of_each_scenario() {
+    check_all(scenarios());
+}
+
+fn check_all(scenarios: Vec<Scenario>) {
     let depth = setting("SPANMILL_MODEL_DEPTH", 0);
     let mut violations = Vec::new();
     let chosen = std::env::var("SPANMILL_MODEL_SCENARIO").unwrap_or_default();
-    for mut scenario in scenarios()
+    for mut scenario in scenarios
         .into_iter()
         .filter(|scenario| scenario.name.contains(&chosen))
     {
@@ -317,6 +328,10 @@ fn the_rules_hold_in_all_states_of_each_scenario() {
 
 #[test]
 fn the_rules_hold_on_random_paths_with_many_faults() {
+    walk(|scenario, _| scenario);
+}
+
+fn walk(change: impl Fn(Scenario, usize) -> Scenario) {
     for seed in 0..setting("SPANMILL_MODEL_WALKS", 1000) {
         let counts = [
             (anywhere(Push), 6),
@@ -333,7 +348,7 @@ fn the_rules_hold_on_random_paths_with_many_faults() {
         let events = counts.map(|(event, count)| vec![event; count]).concat();
         let mut scenario = running("walk", &[], &events);
         scenario.lasting_cut = [0, 0, 0b011, 0b101, 0b110][seed % 5];
-        if let Err(found) = scenario.walk(seed as u64) {
+        if let Err(found) = change(scenario, seed).walk(seed as u64) {
             panic!("seed {seed}: {:?}\n{}", found.violation, found.log);
         }
     }
@@ -342,7 +357,7 @@ fn the_rules_hold_on_random_paths_with_many_faults() {
 #[test]
 fn helpers_with_waiting_counts_do_not_outbid_a_slow_claim() {
     let steps = &mut Steps::default();
-    let mut cluster = Cluster::new(steps, None);
+    let mut cluster = Cluster::new(steps, None, false);
     let crash = [
         isolated(C),
         Push(C),

@@ -3,19 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use consensus::{Command, Operation, Proposal};
 use spanmill_homes::{
-    Answer, Collection, Epoch, Kind, Mark, Outcome, Peer, Request, Roster, Saved, Step, Tenant,
-    Ticket, View, Voters,
+    Answer, Awaited, Collection, Epoch, Kind, LogId, LogView, Mark, Outcome, Peer, Request, Roster,
+    Saved, Step, Tenant, Ticket, View, Voters,
 };
 
 use crate::Bug;
 use crate::host::{Counter, Spans, spans_in};
 
+pub(crate) const TENANT: &str = "t";
 const IDS: [&str; 3] = ["a", "b", "c"];
 /// The lead of each clock in milliseconds. The first home has the fastest.
 const CLOCK_LEADS_MS: [i64; 3] = [20_000, 0, 10_000];
-/// Wall clocks only advance with each epoch, by this number of milliseconds.
-const EPOCH_MS: i64 = 1000;
+/// Wall clocks only advance with each epoch or log, by this number of milliseconds.
+pub(crate) const EPOCH_MS: i64 = 1000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Process {
@@ -30,6 +32,24 @@ pub(crate) struct Facts {
     pub(crate) processes: [Process; 3],
     /// The memories of the voters in each epoch; 0 for a generator that does not vote.
     pub(crate) epochs: Vec<[u8; 3]>,
+    /// The log and the time of its start. All generators vote in it, and `epochs` is empty unless it follows them.
+    pub(crate) log: Option<(Origin, i64)>,
+}
+
+/// The event that has started a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Origin {
+    First,
+    Loss,
+}
+
+/// A lasting condition of a generator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Condition {
+    /// Whether it waits for the generators that it does not reach.
+    Awaits(bool),
+    Backlog(bool),
+    KafkaRecords,
 }
 
 /// The part of a view that may be wrong in any way.
@@ -48,12 +68,20 @@ pub(crate) struct Node {
     pub(crate) facts: Facts,
     pub(crate) opinion: Opinion,
     pub(crate) is_sealed: bool,
+    awaits: bool,
     /// Each generator has its own time, so one can be paused while the timeouts of another pass.
     pub(crate) now: Duration,
 }
 
 pub(crate) fn index(id: &str) -> usize {
     IDS.iter().position(|other| *other == id).unwrap()
+}
+
+fn spans_of(saved: &Saved) -> Spans {
+    let states = saved.tenures.iter().flat_map(|tenure| &tenure.states);
+    let counts = saved.counts.iter().map(|counts| &counts.increments.body);
+    let bodies = states.map(|state| &state.body).chain(counts);
+    bodies.fold(0, |all: Spans, body| all | spans_in(body))
 }
 
 impl Opinion {
@@ -90,9 +118,51 @@ impl Node {
         self.tick(0);
     }
 
-    pub(crate) fn end_epoch(&mut self, has_voted: bool) {
+    pub(crate) fn end_epoch(&mut self, has_voted: bool, ms: i64) {
         self.is_sealed |= has_voted && self.host.bug != Some(Bug::NoSeal);
-        self.host.clock_ms += EPOCH_MS;
+        self.host.clock_ms += ms;
+    }
+
+    pub(crate) fn set(&mut self, condition: Condition) {
+        match condition {
+            Condition::Awaits(awaits) => self.awaits = awaits,
+            Condition::Backlog(has_backlog) => self.host.has_backlog = has_backlog,
+            Condition::KafkaRecords => self.host.has_records = true,
+        }
+    }
+
+    pub(crate) fn delete(&mut self) {
+        self.host.effects.crashed = spans_of(&self.clone().take_saved());
+        self.tenant.delete_counts();
+        self.host.delete();
+        let until_ms = self.host.clock_ms;
+        self.step(|step| {
+            step.step_down(None);
+            step.end_version(until_ms);
+        });
+    }
+
+    pub(crate) fn proposal(&self, term: u64, operation: Operation, number: u64) -> Proposal {
+        Proposal {
+            id: u64::from(self.facts.processes[self.own].incarnation) << 32 | number,
+            proposer: IDS[self.own].to_owned(),
+            commands: vec![Command::new(TENANT, term, operation)],
+        }
+    }
+
+    pub(crate) fn decided(&mut self, ticket: Ticket, mut answer: Option<consensus::Answer>) {
+        let Ticket::Poll(number) = ticket else { return };
+        match (self.host.bug, answer.as_mut().map(|it| it.record.as_mut())) {
+            (Some(Bug::TimeoutConfirms), None) if self.tenant.is_home() => answer
+                .get_or_insert_default()
+                .set_outcome(consensus::Outcome::Accepted),
+            (Some(Bug::NoVersionInRecord), Some(Some(record))) => record.confirmed = None,
+            (Some(Bug::NoTimeInRecord), Some(Some(record))) => record.last_sample_ms = 0,
+            (Some(Bug::NoFirstTerm), Some(Some(record))) => record.first_term = 0,
+            (Some(Bug::ImportNeverEnds), Some(Some(record))) => record.may_import = true,
+            _ => {}
+        }
+        self.step(|step| step.decided(number, answer));
     }
 
     pub(crate) fn take_saved(&mut self) -> Saved {
@@ -109,10 +179,7 @@ impl Node {
             }
             self.tenant.restore(saved);
         } else {
-            let states = saved.tenures.iter().flat_map(|tenure| &tenure.states);
-            let counts = saved.counts.iter().map(|counts| &counts.increments.body);
-            let bodies = states.map(|state| &state.body).chain(counts);
-            effects.crashed = bodies.fold(0, |all: Spans, body| all | spans_in(body));
+            effects.crashed = spans_of(&saved);
         }
         self.host = Counter::new(self.host.bug, self.host.clock_ms);
         (self.host.effects, self.now) = (effects, Duration::ZERO);
@@ -152,10 +219,17 @@ impl Node {
     }
 
     fn view(&self) -> View {
-        let Facts { processes, epochs } = &self.facts;
+        let Facts {
+            processes,
+            epochs,
+            log,
+        } = &self.facts;
         let reached = (0..3)
             .filter(|node| self.opinion.unreached >> node & 1 == 0 && !processes[*node].is_dead);
-        let memories = epochs.last().unwrap();
+        let memories = match log {
+            Some(_) => processes.map(|it| it.memory),
+            None => *epochs.last().unwrap(),
+        };
         let votes = reached
             .clone()
             .filter(|node| processes[*node].memory == memories[*node]);
@@ -176,31 +250,49 @@ impl Node {
             }
         };
         let mut earlier: Vec<_> = epochs.iter().zip(1..).map(epoch).collect();
-        let current = earlier.pop().unwrap();
+        let current = earlier.pop();
         let lead_ms = if self.host.bug == Some(Bug::HorizonWithoutLead) {
             0
         } else {
             CLOCK_LEADS_MS[0]
         };
+        let horizon_ms = log.map_or(epochs.len() as i64 * EPOCH_MS, |(_, ms)| ms) + lead_ms - 1;
         View {
             id: IDS[self.own].to_owned(),
             own: peer(self.own),
             // Waiting only delays a decision, so the search takes each one as early as it can come.
-            awaited: Default::default(),
+            awaited: match self.awaits {
+                true => Awaited::AllBut([].into()),
+                false => Awaited::default(),
+            },
             misses_a_generator: false,
             peers: reached
                 .filter(|node| *node != self.own)
                 .map(|node| (IDS[node].to_owned(), peer(node)))
                 .collect(),
-            roster: Some(Arc::new(Roster {
-                origin: 1,
-                current,
-                earlier,
-                witnesses: Voters::new(),
-            })),
-            is_sealed: self.is_sealed,
+            log: log.map(|(origin, ms)| LogView {
+                id: LogId {
+                    number: ms as u64,
+                    key: 0,
+                },
+                horizon_ms: if origin == Origin::Loss {
+                    horizon_ms
+                } else {
+                    0
+                },
+            }),
+            voters: IDS.map(str::to_owned).into(),
+            roster: current.map(|current| {
+                Arc::new(Roster {
+                    origin: 1,
+                    current,
+                    earlier,
+                    witnesses: Voters::new(),
+                })
+            }),
+            is_sealed: self.is_sealed || log.is_some(),
             is_settled: true,
-            horizon_ms: epochs.len() as i64 * EPOCH_MS + lead_ms - 1,
+            horizon_ms,
         }
     }
 }

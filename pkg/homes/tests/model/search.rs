@@ -17,13 +17,15 @@ const PROPERTY: &str = "rules 1 to 3";
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Event {
     OneOf(Vec<Action>),
-    /// Any request is lost or late, or any answer is lost.
+    /// Any request is lost or late, any answer is lost, or any proposal arrives twice.
     FailedCall,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
+    /// Whether the cluster starts on the log.
+    pub(crate) is_on_log: bool,
     /// The actions that lead to the first state.
     pub(crate) start: Vec<Action>,
     pub(crate) events: Vec<Event>,
@@ -150,7 +152,7 @@ impl Model for Search {
 
     fn init_states(&self) -> Vec<State> {
         let steps = &mut self.steps.lock();
-        let mut cluster = Cluster::new(steps, self.scenario.bug);
+        let mut cluster = Cluster::new(steps, self.scenario.bug, self.scenario.is_on_log);
         for action in &self.scenario.start {
             assert!(cluster.allows(steps, *action), "{action:?}");
             cluster.apply(steps, *action);
@@ -168,7 +170,9 @@ impl Model for Search {
                 Event::OneOf(actions) => moves.extend(actions.iter().map(|action| (*action, bit))),
                 Event::FailedCall => {
                     for id in &cluster.network {
-                        moves.extend([(Action::Lose(*id), bit), (Action::Delay(*id), bit)]);
+                        moves.extend(
+                            [Action::Lose, Action::Delay, Action::Repeat].map(|it| (it(*id), bit)),
+                        );
                     }
                 }
             }

@@ -5,11 +5,15 @@ use std::hash::Hash;
 use std::ops::Index;
 use std::sync::Arc;
 
+use consensus::Proposal;
 use hashbrown::HashMap;
 use spanmill_homes::{Answer, Request, Ticket};
 
 use crate::host::{Effects, Sample, Spans};
-use crate::node::{Facts, Node, Opinion, Process};
+use crate::node::{Condition, Facts, Node, Opinion, Origin, Process};
+
+/// The callee of commands.
+pub(crate) const LOG: usize = 3;
 
 /// The position of a value in its [`Table`].
 pub(crate) type Id = u32;
@@ -32,6 +36,9 @@ pub(crate) struct Message {
 pub(crate) enum Body {
     Request(Request),
     Answer(Answer),
+    /// A proposal for a log.
+    Proposal((Origin, i64), Proposal),
+    Decision(consensus::Answer),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -42,7 +49,9 @@ pub(crate) enum Input {
     Receive(Id),
     Timeout(Id),
     View { facts: Id, opinion: Opinion },
-    EndEpoch { has_voted: bool },
+    EndEpoch { has_voted: bool, ms: i64 },
+    Set(Condition),
+    Delete,
     Restart { process: Process, is_planned: bool },
 }
 
@@ -57,6 +66,7 @@ pub(crate) struct Steps {
     pub(crate) nodes: Table<Node>,
     pub(crate) messages: Table<Message>,
     pub(crate) facts: Table<Facts>,
+    pub(crate) records: Table<consensus::Table>,
     pub(crate) samples: Table<Vec<Sample>>,
     /// The steps of a counterexample, while it is repeated.
     pub(crate) log: Option<Vec<String>>,
@@ -127,6 +137,8 @@ impl Steps {
                             messages.push(Message { body, ..*message });
                         }
                     }
+                    Body::Proposal(..) => unreachable!(),
+                    Body::Decision(answer) => node.decided(message.ticket, Some(answer.clone())),
                     Body::Answer(answer) => {
                         node.answered(message.callee, message.ticket, answer.clone())
                     }
@@ -134,10 +146,15 @@ impl Steps {
             }
             Input::Timeout(id) => {
                 let message = &self.messages[id];
-                node.answered(message.callee, message.ticket, Answer::default());
+                match message.callee {
+                    LOG => node.decided(message.ticket, None),
+                    by => node.answered(by, message.ticket, Answer::default()),
+                }
             }
             Input::View { facts, opinion } => node.change_view(self.facts[facts].clone(), opinion),
-            Input::EndEpoch { has_voted } => node.end_epoch(has_voted),
+            Input::EndEpoch { has_voted, ms } => node.end_epoch(has_voted, ms),
+            Input::Set(condition) => node.set(condition),
+            Input::Delete => node.delete(),
             Input::Restart {
                 process,
                 is_planned,
@@ -150,6 +167,17 @@ impl Steps {
                 callee,
                 ticket,
                 body: Body::Request(request),
+            });
+        }
+        for (term, operation, number) in std::mem::take(&mut effects.commands) {
+            messages.push(Message {
+                caller: node.own,
+                callee: LOG,
+                ticket: Ticket::Poll(number),
+                body: Body::Proposal(
+                    node.facts.log.unwrap(),
+                    node.proposal(term, operation, number),
+                ),
             });
         }
         if let Some(log) = &mut self.log {
