@@ -1,6 +1,6 @@
 //! The errors of a node's operations.
 
-/// The reason for which a proposal has no answers.
+/// The reason for which a command has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// No leader has answered in time. The commands may still take effect, and can be repeated.
@@ -11,9 +11,6 @@ pub enum ProposeError {
     /// The node follows another log, in which the terms and versions of these commands mean nothing.
     #[error("the cluster has another log now; claim the tenants again")]
     OtherLog,
-    /// The proposal exceeds [`MAX_PROPOSAL_BYTES`](crate::MAX_PROPOSAL_BYTES), and was not sent.
-    #[error("the proposal is too large; split it")]
-    TooLarge,
 }
 
 /// The reason for which a node rejects a call of another one.

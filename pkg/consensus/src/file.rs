@@ -7,9 +7,12 @@ use std::fmt::Debug;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use redb::{BackendError, StorageBackend};
+
+use crate::config::REQUIRED_BYTES;
 
 /// The start of the file. The version of the format and the length follow, each as a `u64`.
 const MAGIC: [u8; 8] = *b"spanmlog";
@@ -18,7 +21,7 @@ const FORMAT: u64 = 1;
 const HEADER_BYTES: u64 = 4_096;
 
 /// The file of a log. Its methods block.
-pub trait LogFile: Debug + Send + Sync + 'static {
+pub(crate) trait LogFile: Debug + Send + Sync + 'static {
     /// Allocates the blocks of the first `bytes` bytes, and extends the file with zeros if it is shorter.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
     /// Fills the buffer.
@@ -31,7 +34,7 @@ pub trait LogFile: Debug + Send + Sync + 'static {
 
 #[derive(Debug)]
 pub(crate) struct ReservedFile {
-    file: Box<dyn LogFile>,
+    file: Arc<dyn LogFile>,
     length: AtomicU64,
 }
 
@@ -42,15 +45,20 @@ impl LogFile for File {
         if length >= bytes {
             return Ok(());
         }
-        match rustix::fs::fallocate(
+        let result = match rustix::fs::fallocate(
             self,
             rustix::fs::FallocateFlags::empty(),
             length,
             bytes - length,
         ) {
             Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(self, length, bytes),
-            result => Ok(result?),
+            result => result.map_err(io::Error::from),
+        };
+        if result.is_err() {
+            // A failed attempt can have taken the rest of the disk.
+            self.set_len(length).ok();
         }
+        result
     }
 
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
@@ -68,8 +76,8 @@ impl LogFile for File {
 
 impl ReservedFile {
     /// Reserves space and reads the header. A file without a header is empty.
-    pub(crate) fn open(file: Box<dyn LogFile>, reserved_bytes: u64) -> io::Result<Self> {
-        file.allocate(reserved_bytes.max(HEADER_BYTES))?;
+    pub(crate) fn open(file: Arc<dyn LogFile>) -> io::Result<Self> {
+        file.allocate(REQUIRED_BYTES)?;
         let mut header = [[0; 8]; 3];
         file.read(0, header.as_flattened_mut())?;
         let [magic, format, length] = header;

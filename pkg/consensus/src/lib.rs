@@ -1,29 +1,37 @@
 //! A replicated log (Raft) that decides each tenant's home and its last confirmed collection.
 //!
 //! openraft elects the leader, replicates entries and changes the voters, and redb stores the log. This crate adds the
-//! state machine ([`Table`]), the choice of voters, and the routing of proposals ([`Node`]). All I/O goes through a
-//! [`Host`], so the same code runs in a simulation. `docs/internals/adr/0088-replicated-log.md` has the reasons.
+//! state machine ([`Table`]), the choice of voters, a failure detector, and the batching of commands. A process uses
+//! it through a [`Log`]. `docs/internals/adr/0088-replicated-log.md` has the reasons.
 
 mod config;
+mod detector;
+mod discovery;
 mod error;
 mod file;
+mod gossip;
 mod host;
+mod log;
 mod network;
 mod node;
+mod queue;
 mod raft_types;
 mod seats;
-#[cfg(test)]
-mod simulation;
+#[cfg(any(test, feature = "simulation"))]
+pub mod simulation;
+mod status;
 mod store;
 mod table;
+mod thread;
 mod wire;
 
-pub use config::{Config, MAX_PROPOSAL_BYTES};
+pub use config::{CALL_TIMEOUT, Config, MAX_CALL_BYTES};
 pub use error::{AnswerError, ProposeError};
-pub use file::LogFile;
-pub use host::{Announcement, Host, LogIdentity, Member, Role, Standing};
-pub use node::{Node, Seat, Status};
-pub use openraft::{AsyncRuntime, TokioRuntime};
+pub use gossip::{Announcement, Founding, LogIdentity, Member, Role, Standing};
+pub use log::Log;
+pub use queue::Ticket;
+pub use status::{Seat, Status};
 pub use table::{
-    Answer, Collection, Command, Confirmed, Operation, Outcome, Proposal, Record, Table,
+    Answer, Claim, Collection, Command, Confirmed, Operation, Outcome, Proposal, Record, Table,
 };
+pub use thread::Transport;

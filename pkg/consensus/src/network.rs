@@ -2,9 +2,10 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::async_runtime::Select2;
+use openraft::async_runtime::{Instant as _, Select2};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
@@ -13,10 +14,13 @@ use openraft::raft::{
 };
 use openraft::type_config::TypeConfigExt as _;
 use openraft::{Raft, RaftNetworkFactory, RaftNetworkV2};
+use parking_lot::Mutex;
 use prost::Message as _;
 
-use crate::config::{CALL_TIMEOUT, LEASE, TICK};
-use crate::host::{Host, LogIdentity};
+use crate::config::{CALL_TIMEOUT, SILENCE, TICK};
+use crate::detector::Detector;
+use crate::gossip::LogIdentity;
+use crate::host::Host;
 use crate::raft_types::{LogId, Snapshot, Types, Vote};
 use crate::store::{Machine, Store};
 use crate::wire::{Append, Call, Candidacy, Peer, Request, Response};
@@ -25,6 +29,7 @@ pub(crate) struct Network<H: Host> {
     pub(crate) host: Arc<H>,
     pub(crate) store: Arc<Store<H>>,
     pub(crate) log: LogIdentity,
+    pub(crate) detector: Mutex<Detector>,
 }
 
 pub(crate) struct Connection<H: Host> {
@@ -34,6 +39,16 @@ pub(crate) struct Connection<H: Host> {
 }
 
 type CallResult<H, T> = Result<T, RPCError<Types<H>>>;
+
+impl<H: Host> Network<H> {
+    /// Calls another replica, and measures the round trip.
+    pub(crate) async fn send(&self, to: &str, request: Request) -> io::Result<Response> {
+        let sent = Types::<H>::now();
+        let response = send(&*self.host, to, request).await?;
+        self.detector.lock().measured(sent.elapsed());
+        Ok(response)
+    }
+}
 
 impl<H: Host> RaftNetworkFactory<Types<H>> for Arc<Network<H>> {
     type Network = Connection<H>;
@@ -61,15 +76,18 @@ impl<H: Host> Connection<H> {
             position: position.map(Into::into),
             call: Some(call),
         };
-        let response = send(&*self.network.host, &self.name, request).await;
+        let response = self.network.send(&self.name, request).await;
         response.map_err(|error| Unreachable::new(&error))
     }
 
-    /// Returns when a slow append has fallen behind the snapshot. openraft purges no entries that are in flight, so one
+    /// Returns when a slow append keeps a nearly full log from shrinking. openraft purges no entries that are in flight, so one
     /// silent follower would fill the leader's log.
     async fn until_outdated(&self, position: Option<LogId>) {
-        Types::<H>::sleep(LEASE).await;
-        while self.network.store.snapshot_index() <= position.map(|it| it.index) {
+        Types::<H>::sleep(SILENCE).await;
+        let store = &self.network.store;
+        while store.snapshot_index() <= position.map(|it| it.index)
+            || store.bytes() < store.limit() / 4 * 3
+        {
             Types::<H>::sleep(TICK).await;
         }
     }
@@ -123,9 +141,6 @@ impl<H: Host> RaftNetworkV2<Types<H>> for Connection<H> {
         request: VoteRequest<Types<H>>,
         _: RPCOption,
     ) -> CallResult<H, VoteResponse<Types<H>>> {
-        if self.network.store.awaits_election() {
-            return Err(Unreachable::from_string("the last election is not over").into());
-        }
         self.poll(request, Call::PreVote(())).await
     }
 
@@ -169,8 +184,10 @@ impl<H: Host> RaftNetworkV2<Types<H>> for Connection<H> {
 
 /// Calls another node.
 pub(crate) async fn send<H: Host>(host: &H, to: &str, request: Request) -> io::Result<Response> {
-    let call = host.call(to, request.encode_to_vec().into());
-    let response = Types::<H>::timeout(CALL_TIMEOUT, call).await;
+    let request = request.encode_to_vec();
+    // A snapshot must also arrive at 1 MB/s, or it would be sent again forever.
+    let timeout = CALL_TIMEOUT + Duration::from_micros(request.len() as u64);
+    let response = Types::<H>::timeout(timeout, host.call(to, request.into())).await;
     Ok(Response::decode(
         response.map_err(|_| io::ErrorKind::TimedOut)??,
     )?)

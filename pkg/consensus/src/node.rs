@@ -1,4 +1,4 @@
-//! A node's handle on the log, and the supervisor of its replica.
+//! A node's tasks: the supervisor of its replica, the review of gossip, and its proposals.
 //!
 //! Every node has a replica, which stays empty and idle until the leader adds it. A node whose replica has failed can
 //! still propose.
@@ -8,226 +8,102 @@ mod proposals;
 mod voters;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
+use std::time::Duration;
+use std::{io, mem};
 
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::{join, join3};
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
+use openraft::errors::Fatal;
 use openraft::type_config::TypeConfigExt as _;
 use openraft::{AsyncRuntime as _, LogIdOptionExt as _, Raft, RaftMetrics};
 use parking_lot::Mutex;
 use prost::Message as _;
 use rand::RngExt as _;
 
-use crate::config::{Config, LEASE, REOPEN_PAUSE, TICK, raft_config};
+use crate::config::{REOPEN_PAUSE, TICK, raft_config};
+use crate::detector::Detector;
+use crate::discovery::Report;
 use crate::error::AnswerError;
-use crate::host::{Announcement, Host, LogIdentity, Role, Standing};
+use crate::gossip::{LogIdentity, Role};
+use crate::host::Host;
+use crate::log::Shared;
 use crate::network::{self, Network};
-use crate::raft_types::Types;
-use crate::store::{Contents, Disk, Machine, Store};
-use crate::wire::{Call, Identity, Peer, Request, Response};
+use crate::raft_types::{NO_REPLICA, Types};
+use crate::status::Status;
+use crate::store::{Contents, Machine, Store};
+use crate::wire::{Call, Identity, Request, Response, Seats};
 
-/// One node's access to the replicated log. It works while [`Node::run`] is polled.
-pub struct Node<H: Host> {
-    config: Config,
+pub(crate) struct Node<H: Host> {
+    pub(crate) shared: Arc<Shared>,
     host: Arc<H>,
-    state: Mutex<State<H>>,
-}
-
-/// The log as a replica sees it, for pages and metrics. Only voters and learners are up to date.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Status {
-    /// The name of the leader.
-    pub leader: Option<String>,
-    /// Raft's term, which increases with each election.
-    pub term: u64,
-    /// The voters and learners.
-    pub seats: Vec<Seat>,
-    /// The size of the entries, in bytes.
-    pub log_bytes: usize,
-    /// The reason for which the replica does not run.
-    pub failure: Option<String>,
-}
-
-/// A voter or learner.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seat {
-    /// The id of its node in the ring.
-    pub name: String,
-    /// Whether it votes.
-    pub is_voter: bool,
-    /// The number of entries that it has not flushed. Only the leader knows it.
-    pub lag: Option<u64>,
-}
-
-struct State<H: Host> {
-    log: Option<LogIdentity>,
-    replica: Option<Arc<Replica<H>>>,
-    /// The log that this process was told to start, until it has a replica of it.
-    founding: Option<LogIdentity>,
-    /// Whether the file has been read, so that `log` is not missing by mistake.
-    is_loaded: bool,
-    is_stopping: bool,
-    failure: Option<String>,
+    replica: Mutex<Option<Arc<Replica<H>>>>,
     /// The leader that has committed the last proposal.
-    leader: Option<String>,
+    last_leader: Mutex<Option<String>>,
     /// The size of each generator's proposal that this leader is committing, in bytes.
-    committing: BTreeMap<String, usize>,
+    committing: Mutex<BTreeMap<String, usize>>,
 }
 
 struct Replica<H: Host> {
-    identity: Identity,
+    id: u64,
     raft: Raft<Types<H>, Machine<H>>,
     store: Arc<Store<H>>,
-    link: Mutex<failover::LeaderLink>,
+    network: Arc<Network<H>>,
 }
 
 impl<H: Host> Node<H> {
-    /// Returns a node that has not opened its log yet.
-    pub fn new(config: Config, host: Arc<H>) -> Self {
-        let state = State {
-            log: None,
-            replica: None,
-            founding: None,
-            is_loaded: false,
-            is_stopping: false,
-            failure: None,
-            leader: None,
-            committing: BTreeMap::new(),
-        };
+    pub(crate) fn new(shared: Arc<Shared>, host: Arc<H>) -> Self {
         Self {
-            config,
+            shared,
             host,
-            state: Mutex::new(state),
+            replica: Mutex::default(),
+            last_leader: Mutex::default(),
+            committing: Mutex::default(),
         }
     }
 
-    /// Runs the replica until [`Node::stop`], and opens it again after each failure. It is not cancel-safe.
-    pub async fn run(&self) {
-        while !self.state.lock().is_stopping {
-            if let Err(error) = Box::pin(self.run_replica()).await {
-                if self
-                    .state
-                    .lock()
-                    .failure
-                    .replace(error.to_string())
-                    .is_none()
-                {
-                    tracing::error!(%error, "this node cannot vote until its log works again; check its disk");
-                }
-                Types::<H>::sleep(REOPEN_PAUSE).await;
-            }
-        }
+    /// Runs the node until it is stopped. It is not cancel-safe.
+    pub(crate) async fn run(&self) {
+        let duties = Box::pin(join(self.keep_reviewing(), self.keep_proposing()));
+        Types::<H>::cancellable_by(self.keep_replica(), duties).await;
+        self.shared.queue.lock().close();
+        self.shared.answered.notify_one();
     }
 
-    /// Lets [`Node::run`] close the log and return. To hand over first, gossip [`Standing::Leaving`], and wait until
-    /// the node is no longer the leader.
-    pub fn stop(&self) {
-        self.state.lock().is_stopping = true;
-    }
-
-    /// Starts the first log of a cluster, with this generator as its voter. The caller decides that the cluster is new.
-    /// Returns false if any known node has a log, or if this one has not read its file yet.
-    pub fn found(&self, now_ms: i64) -> bool {
-        let is_loaded = self.state.lock().is_loaded;
-        is_loaded && self.last_generation().is_none() && self.replace_log(now_ms)
-    }
-
-    /// Gives up all known logs and starts an empty one, after most voters have lost their volumes. All counters start
-    /// at 0, and the caller must make new samples follow the fastest clock. Returns false on a witness.
-    pub fn replace_log(&self, now_ms: i64) -> bool {
-        if self.config.role == Role::Witness {
-            return false;
-        }
-        let generation = self.last_generation().map_or(0, |it| it.saturating_add(1));
-        let log = Some(LogIdentity {
-            generation,
-            founded_ms: now_ms,
-            nonce: random::<H>(),
-        });
-        let mut state = self.state.lock();
-        (state.log, state.founding) = (log, log);
-        true
-    }
-
-    /// Returns the log that this node follows. It changes to one of higher rank as soon as that has a leader.
-    pub fn log(&self) -> Option<LogIdentity> {
-        let members = self.host.members();
-        let leaders = members
-            .iter()
-            .filter(|it| it.announcement.is_leader && it.standing <= Standing::Leaving);
-        self.follow(leaders.filter_map(|it| it.announcement.log))
-    }
-
-    /// Returns what the node must gossip.
-    pub fn announcement(&self) -> Announcement {
-        let log = self.state.lock().log;
-        let Some(replica) = self.replica().filter(|it| Some(it.identity.log) == log) else {
-            return Announcement {
-                log,
-                ..Announcement::default()
-            };
-        };
-        let id = replica.identity.replica;
-        let is_voter = replica.raft.voter_ids().any(|it| it == id);
-        Announcement {
-            log,
-            replica: Some(id),
-            is_voter,
-            is_leader: replica.is_leader(),
-        }
-    }
-
-    /// Returns leader, voters and lag.
-    pub fn status(&self) -> Status {
-        let Some(replica) = self.replica() else {
-            return Status {
-                failure: self.state.lock().failure.clone(),
-                ..Status::default()
-            };
-        };
-        let metrics = replica.metrics();
-        let length = metrics.last_log_index.map_or(0, |it| it + 1);
-        let seats = metrics.membership_config.nodes().map(|(id, peer)| {
-            let matched = metrics.replication.as_ref().and_then(|it| it.get(id));
-            Seat {
-                name: peer.name.clone(),
-                is_voter: metrics.membership_config.voter_ids().any(|it| it == *id),
-                lag: matched.map(|it| length.saturating_sub(it.next_index())),
-            }
-        });
-        Status {
-            leader: replica.leader().map(|(_, name)| name),
-            term: metrics.current_term,
-            seats: seats.collect(),
-            log_bytes: replica.store.bytes(),
-            failure: None,
-        }
-    }
-
-    /// Answers a [`Host::call`] of another node, which the caller has authenticated. It is cancel-safe.
-    pub async fn answer(&self, request: Bytes) -> Result<Bytes, AnswerError> {
+    /// Answers a call of another node. It is cancel-safe.
+    pub(crate) async fn answer(&self, request: Bytes) -> Result<Bytes, AnswerError> {
         let request = Request::decode(request).map_err(|_| AnswerError::Malformed)?;
         let replica = self.replica().ok_or(AnswerError::Unavailable)?;
         let response = match request.call.as_ref().ok_or(AnswerError::Malformed)? {
-            _ if request.log != replica.identity.log => return Err(AnswerError::WrongRecipient),
-            Call::Ping(()) => Some(Response::default()),
+            _ if request.log != replica.network.log => return Err(AnswerError::WrongRecipient),
+            Call::Ping(()) => Some(Response {
+                is_accepted: replica.is_leader(),
+                ..Response::default()
+            }),
             Call::Propose(proposal) => self.commit_or_relay(&replica, proposal.clone()).await,
             Call::Relayed(proposal) => self.commit(&replica, proposal.clone()).await,
-            _ if request.recipient != replica.identity.replica => {
-                return Err(AnswerError::WrongRecipient);
-            }
-            _ if !replica.accepts_call(request.vote.leader) => None,
-            Call::PreVote(()) if replica.store.awaits_election() => None,
-            // Heartbeats still pass, because compaction needs their commit index.
+            _ if request.recipient != replica.id => return Err(AnswerError::WrongRecipient),
+            Call::PreVote(()) if replica.gives_up_leader().await != Ok(true) => None,
+            // A follower that catches up waits for its compaction. Only committed entries can be compacted, so the
+            // others must pass, and so must heartbeats with the commit index.
             Call::Append(append)
-                if replica.store.bytes() > 2 * self.config.log_bytes
-                    && append.entries.iter().any(|it| it.proposal.is_some()) =>
+                if replica.store.bytes() > 2 * replica.store.limit()
+                    && append
+                        .entries
+                        .first()
+                        .is_some_and(|it| Some(it.id) <= append.committed) =>
             {
                 None
             }
-            _ => network::receive(&replica.raft, request).await,
+            _ => {
+                replica
+                    .network
+                    .detector
+                    .lock()
+                    .called_by(request.vote.into());
+                network::receive(&replica.raft, request).await
+            }
         };
         Ok(response
             .ok_or(AnswerError::Unavailable)?
@@ -235,180 +111,254 @@ impl<H: Host> Node<H> {
             .into())
     }
 
+    pub(crate) fn status(&self) -> Arc<Status> {
+        self.shared.discovery.lock().status.clone()
+    }
+
+    pub(crate) fn log(&self) -> Option<LogIdentity> {
+        self.shared.discovery.lock().status.log
+    }
+
     fn replica(&self) -> Option<Arc<Replica<H>>> {
-        self.state.lock().replica.clone()
+        self.replica.lock().clone()
     }
 
-    fn follow(&self, logs: impl IntoIterator<Item = LogIdentity>) -> Option<LogIdentity> {
-        let mut state = self.state.lock();
-        state.log = logs
-            .into_iter()
-            .chain(state.log)
-            .max_by_key(|log| log.rank());
-        state.log
+    async fn keep_reviewing(&self) {
+        loop {
+            Types::<H>::sleep(TICK).await;
+            self.shared.queue.lock().ticks += 1;
+            let (before, report) = (self.status(), self.replica().map(|it| it.report()));
+            self.shared.discovery.lock().review(TICK, report);
+            let status = self.status();
+            if status.log != before.log {
+                self.shared.changed.notify_one();
+            }
+            let voters = || status.voters().map(|it| it.name.as_str());
+            if status.leader.as_ref() == Some(&self.shared.config.name)
+                && (status.term != before.term
+                    || voters().ne(before.voters().map(|it| it.name.as_str())))
+            {
+                let voters = voters().collect::<Vec<_>>().join(", ");
+                tracing::info!(
+                    term = status.term,
+                    voters,
+                    "this node leads the replicated log"
+                );
+            }
+        }
     }
 
-    fn last_generation(&self) -> Option<u32> {
-        let members = self.host.members();
-        let logs = members.iter().filter_map(|it| it.announcement.log);
-        logs.chain(self.log()).map(|log| log.generation).max()
+    /// Opens the replica again after each failure and each change of the log.
+    async fn keep_replica(&self) {
+        let (mut memory, mut last_failure) = (None, None);
+        while !self.shared.is_stopping() {
+            if let Err(error) = Box::pin(self.run_replica(&mut memory)).await {
+                self.shared.discovery.lock().failed(error.to_string());
+                // A full disk can fail again after each opening.
+                if last_failure
+                    .replace(Types::<H>::now())
+                    .is_none_or(|at| at.elapsed() > 30 * REOPEN_PAUSE)
+                {
+                    tracing::error!(%error, "this node cannot vote until its replicated log works again; check its disk");
+                }
+                self.pause(REOPEN_PAUSE).await;
+            }
+        }
     }
 
-    /// Runs one instance of openraft, until it fails, the node stops, or another log wins.
-    async fn run_replica(&self) -> io::Result<()> {
-        let Some((disk, contents)) = self.open().await? else {
-            return Ok(());
+    async fn pause(&self, duration: Duration) {
+        Types::<H>::timeout(duration, self.shared.changed.notified())
+            .await
+            .ok();
+    }
+
+    /// Runs one instance of openraft, until it fails, the node stops, or another log wins. A witness has `memory`
+    /// instead of a file.
+    async fn run_replica(&self, memory: &mut Option<Contents>) -> io::Result<()> {
+        let host = self.host.clone();
+        let (disk, contents) = match self.shared.config.role {
+            Role::Generator => {
+                let (disk, contents) = self.host.run_blocking(move || host.open()).await??;
+                (Some(disk), contents)
+            }
+            Role::Witness => (None, memory.take().unwrap_or_default()),
         };
-        let (identity, store) = (contents.identity, Store::new(contents));
+        let store = Store::new(contents, self.shared.config.log_bytes);
         let serving = async {
-            let result = self.serve(identity, &store).await;
+            let result = Box::pin(self.serve(&store)).await;
             store.close();
             result
         };
         let (written, served) = join(store.write_behind(&*self.host, disk), serving).await;
-        written.and(served)
+        written.and(served)?;
+        *memory = (self.shared.config.role == Role::Witness).then(|| store.contents());
+        Ok(())
     }
 
-    /// Waits until a log is known, and returns its stored replica or a new one. Returns `None` if the node stops.
-    async fn open(&self) -> io::Result<Option<(Option<Disk>, Contents)>> {
-        let (reserved, has_disk) = (
-            self.config.reserved_bytes,
-            self.config.role == Role::Generator,
-        );
-        let host = self.host.clone();
-        let open = move || Disk::open(host.open_file()?, reserved);
-        let stored = if has_disk {
-            self.host.run_blocking(open).await??
-        } else {
-            None
-        };
-        let stored_log = stored.as_ref().map(|(_, contents)| contents.identity.log);
-        self.follow(stored_log);
-        self.state.lock().is_loaded = true;
-        let log = loop {
-            match self.log() {
-                Some(log) => break log,
-                None if self.state.lock().is_stopping => return Ok(None),
-                None => Types::<H>::sleep(TICK).await,
+    /// Waits until a log is known, and empties the store if it has another one. Returns the log and the Raft id, or
+    /// `None` if the node stops.
+    async fn enter_log(&self, store: &Store<H>) -> io::Result<Option<(LogIdentity, u64)>> {
+        let ((mut stored, mut seats), name) = (store.owner(), self.shared.config.name.clone());
+        // The store is new, or may be the clone of a volume whose node still votes.
+        if stored.name != name {
+            (stored, seats) = (
+                Identity {
+                    log: None,
+                    replica: random_id::<H>(),
+                    name,
+                },
+                None,
+            );
+            store.start_over(&stored, None).await?;
+        }
+        self.shared.discovery.lock().opened(&stored, seats);
+        let (log, seats) = loop {
+            let known = {
+                let discovery = self.shared.discovery.lock();
+                discovery.status.log.map(|it| (it, discovery.seats.clone()))
+            };
+            match known {
+                _ if self.shared.is_stopping() => return Ok(None),
+                Some(known) => break known,
+                None => self.shared.changed.notified().await,
             }
         };
-        // The founder's id is the nonce, so that it can finish the founding after a crash. It gets that id only once.
-        let is_founder = self
-            .state
-            .lock()
-            .founding
-            .take_if(|it| *it == log)
-            .is_some();
-        if stored_log == Some(log) {
-            return Ok(stored.map(|(disk, contents)| (Some(disk), contents)));
+        if stored.log == Some(log) {
+            return Ok(Some((log, stored.replica)));
         }
+        // A plan names the present id. But an id must never return to a log whose votes it has forgotten, so it only
+        // moves to logs of a higher rank.
+        let is_higher = stored.log.is_none_or(|it| it.rank() < log.rank());
         let identity = Identity {
-            log,
-            replica: if is_founder { log.nonce } else { random::<H>() },
+            name: stored.name,
+            log: Some(log),
+            replica: if is_higher {
+                stored.replica
+            } else {
+                random_id::<H>()
+            },
         };
-        tracing::info!(?log, replaced = ?stored_log, "starting a new replica of the log");
-        let host = self.host.clone();
-        let create = move || {
-            drop(stored);
-            Disk::create(host.open_file()?, reserved, identity)
-        };
-        if !has_disk {
-            return Ok(Some((None, Contents::new(identity))));
-        }
-        let disk = self.host.run_blocking(create).await.flatten();
-        if disk.is_err() && is_founder {
-            self.state.lock().founding.get_or_insert(log);
-        }
-        Ok(Some((Some(disk?), Contents::new(identity))))
+        tracing::info!(
+            log = log.number(),
+            replaced = stored.log.map(LogIdentity::number),
+            "joining a replicated log"
+        );
+        store.start_over(&identity, seats).await?;
+        self.shared.discovery.lock().opened(&identity, None);
+        Ok(Some((log, identity.replica)))
     }
 
-    async fn serve(&self, identity: Identity, store: &Arc<Store<H>>) -> io::Result<()> {
+    async fn serve(&self, store: &Arc<Store<H>>) -> io::Result<()> {
+        let Some((log, id)) = self.enter_log(store).await? else {
+            return Ok(());
+        };
         let network = Arc::new(Network {
             host: self.host.clone(),
             store: store.clone(),
-            log: identity.log,
+            log,
+            detector: Mutex::new(Detector::new(store.vote())),
         });
         let raft = Raft::new(
-            identity.replica,
+            id,
             raft_config().into(),
-            network,
+            network.clone(),
             store.clone(),
             Machine::new(store.clone()),
         );
         let raft = raft.await.map_err(io::Error::other)?;
         let replica = Arc::new(Replica {
-            identity,
+            id,
             raft,
             store: store.clone(),
-            link: Mutex::default(),
+            network,
         });
-        {
-            let mut state = self.state.lock();
-            (state.replica, state.failure) = (Some(replica.clone()), None);
-        }
-        let duties = join(
-            voters::maintain(&*self.host, &replica),
-            replica.ping_leader(&self.host),
-        );
+        *self.replica.lock() = Some(replica.clone());
+        let duties = Box::pin(join3(
+            voters::maintain(&self.shared, &replica),
+            replica.ping_leader(),
+            replica.count_hours(),
+        ));
         let result = Types::<H>::cancellable_by(self.supervise(&replica), duties).await;
-        self.state.lock().replica = None;
+        *self.replica.lock() = None;
         let stopped = replica.raft.try_shutdown().await.map_err(io::Error::other);
         result.unwrap_or(Ok(())).and(stopped)
     }
 
     async fn supervise(&self, replica: &Replica<H>) -> io::Result<()> {
-        let Replica {
-            identity,
-            raft,
-            store,
-            ..
-        } = replica;
-        if identity.replica == identity.log.nonce
-            && !raft.is_initialized().await.map_err(io::Error::other)?
-        {
-            let members = self.host.members();
-            let own = members.iter().find(|it| it.name == self.config.name);
-            let peer = Peer {
-                name: self.config.name.clone(),
-                zone: own.map(|it| it.zone.clone()).unwrap_or_default(),
-                is_witness: false,
-            };
-            raft.initialize(BTreeMap::from([(identity.replica, peer)]))
+        let mut last_tick = Types::<H>::now();
+        while !replica.store.is_closed() && !self.shared.is_stopping() {
+            {
+                let discovery = self.shared.discovery.lock();
+                if discovery.status.log != Some(replica.network.log) {
+                    break;
+                }
+                replica.store.note_seats(discovery.seats.as_ref())?;
+            }
+            replica.compact().await.map_err(io::Error::other)?;
+            // The jitter keeps voters from campaigning at the same time.
+            let jitter = H::Runtime::thread_rng().random_range(Duration::ZERO..TICK / 4);
+            self.pause(TICK - jitter).await;
+            let elapsed = mem::replace(&mut last_tick, Types::<H>::now()).elapsed();
+            replica
+                .campaign_if_due(elapsed)
                 .await
                 .map_err(io::Error::other)?;
         }
-        while self.log() == Some(identity.log)
-            && !store.is_closed()
-            && !self.state.lock().is_stopping
-        {
-            replica.campaign_if_due().await.map_err(io::Error::other)?;
-            self.compact(replica).await.map_err(io::Error::other)?;
-            Types::<H>::sleep(TICK).await;
-        }
         Ok(())
-    }
-
-    /// Replaces old entries by a snapshot. The newest stay, so that a follower which lags a little needs no snapshot.
-    async fn compact(&self, replica: &Replica<H>) -> Result<(), openraft::errors::Fatal<Types<H>>> {
-        let metrics = replica.metrics();
-        metrics.running_state?;
-        if replica.store.bytes() <= self.config.log_bytes / 2 {
-            return Ok(());
-        }
-        let index_before = |part| replica.store.index_before(self.config.log_bytes / part);
-        if metrics.snapshot.index() < index_before(2) && metrics.snapshot < metrics.last_applied {
-            replica.raft.trigger().snapshot().await?;
-        }
-        match index_before(8).min(metrics.snapshot.index()) {
-            Some(index) => replica.raft.trigger().purge_log(index).await,
-            None => Ok(()),
-        }
     }
 }
 
 impl<H: Host> Replica<H> {
+    /// Replaces old entries by a snapshot. The newest stay, so that a follower which lags a little needs no snapshot.
+    async fn compact(&self) -> Result<(), Fatal<Types<H>>> {
+        self.raft.metrics().borrow_watched().running_state.clone()?;
+        let limit = self.store.limit();
+        if self.store.bytes() <= limit / 2 {
+            return Ok(());
+        }
+        let (metrics, index_before) =
+            (self.metrics(), |part| self.store.index_before(limit / part));
+        if metrics.snapshot.index() < index_before(2) && metrics.snapshot < metrics.last_applied {
+            self.raft.trigger().snapshot().await?;
+        }
+        match index_before(8).min(metrics.snapshot.index()) {
+            Some(index) => self.raft.trigger().purge_log(index).await,
+            None => Ok(()),
+        }
+    }
+
+    fn report(&self) -> Report {
+        let metrics = self.metrics();
+        let length = metrics.last_log_index.map_or(0, |it| it + 1);
+        let is_in_contact = |id| {
+            if id == self.id {
+                self.is_leader()
+            } else {
+                !self.suspects()
+            }
+        };
+        let leader = self.leader().filter(|it| is_in_contact(it.0));
+        let matched = metrics.replication.iter().flatten();
+        Report {
+            log: self.network.log,
+            leader: leader.map(|(_, name)| (metrics.current_term, name)),
+            seats: metrics.membership_config.log_id().map(|entry| Seats {
+                entry: entry.into(),
+                membership: metrics.membership_config.membership().into(),
+            }),
+            lag: matched
+                .map(|(id, it)| (*id, length.saturating_sub(it.next_index())))
+                .collect(),
+            log_bytes: self.store.bytes(),
+        }
+    }
+
     fn metrics(&self) -> RaftMetrics<Types<H>> {
         self.raft.metrics().borrow_watched().clone()
+    }
+
+    fn patience(&self) -> Duration {
+        self.network.detector.lock().patience()
     }
 
     /// Returns whether it is a leader that reaches a quorum.
@@ -416,8 +366,8 @@ impl<H: Host> Replica<H> {
         self.raft.as_leader().is_ok_and(|leader| {
             leader
                 .last_quorum_acked()
-                .is_some_and(|at| at.elapsed() < LEASE)
-                || self.raft.voter_ids().eq([self.identity.replica])
+                .is_some_and(|at| at.elapsed() < self.patience())
+                || self.raft.voter_ids().eq([self.id])
         })
     }
 
@@ -430,6 +380,6 @@ impl<H: Host> Replica<H> {
     }
 }
 
-fn random<H: Host>() -> u64 {
-    H::Runtime::thread_rng().random()
+fn random_id<H: Host>() -> u64 {
+    H::Runtime::thread_rng().random_range(NO_REPLICA + 1..=u64::MAX)
 }

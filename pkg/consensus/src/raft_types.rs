@@ -11,6 +11,9 @@ use crate::host::Host;
 use crate::table::Answer;
 use crate::wire::Peer;
 
+/// A Raft id that no replica has.
+pub(crate) const NO_REPLICA: u64 = 0;
+
 /// This kind of id orders the candidates of one term, so that a split vote needs no second election.
 pub(crate) type LeaderId = impls::leader_id_adv::LeaderId<u64, u64>;
 pub(crate) type Vote = impls::Vote<LeaderId>;

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::config::{MAX_VOTERS, MIN_VOTERS};
-use crate::host::Standing;
+use crate::gossip::{Member, Role, Standing};
 use crate::wire::Peer;
 
 /// A replica that votes or could vote.
@@ -14,6 +14,22 @@ pub(crate) struct Candidate {
     pub(crate) peer: Peer,
     pub(crate) has_seat: bool,
     pub(crate) standing: Standing,
+}
+
+impl Candidate {
+    /// Returns the replica that a node gossips, without a seat.
+    pub(crate) fn offered_by(member: &Member) -> Option<Self> {
+        Some(Self {
+            id: member.announcement.replica?,
+            peer: Peer {
+                name: member.name.clone(),
+                zone: member.zone.clone(),
+                is_witness: member.role == Role::Witness,
+            },
+            has_seat: false,
+            standing: member.standing,
+        })
+    }
 }
 
 /// Returns the ids of the next voters.

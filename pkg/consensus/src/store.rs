@@ -23,22 +23,35 @@ use prost::Message as _;
 
 pub(crate) use self::disk::Disk;
 pub(crate) use self::machine::Machine;
-use crate::config::{CALL_TIMEOUT, FLUSHES_PER_ELECTION, MAX_PROPOSAL_BYTES};
+use crate::config::{APPEND_BYTES, CALL_TIMEOUT, FLUSHES_PER_ELECTION, reserved_bytes};
 use crate::host::Host;
 use crate::raft_types::{Entry, Instant, LogId, Types, Vote};
-use crate::wire::{self, Identity};
+use crate::wire::{self, Identity, Seats};
+
+/// The durable copy of a store. Its methods block.
+pub(crate) trait Storage: Send + Sync {
+    /// Writes and flushes the changes in one transaction.
+    fn write(&self, changes: &[Change]) -> io::Result<()>;
+    /// Allocates space for later writes.
+    fn reserve(&self, bytes: u64) -> io::Result<()>;
+}
+
+pub(crate) type Opened = (Arc<dyn Storage>, Contents);
 
 pub(crate) struct Store<H: Host> {
     state: Mutex<State>,
     /// Wakes the writer.
     changed: Mutex<WatchSenderOf<Types<H>, ()>>,
     election_ends: Mutex<Instant<H>>,
+    least_limit: usize,
 }
 
 /// Everything that a replica stores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Contents {
     pub(crate) identity: Identity,
+    /// The last known voters, which Raft does not read. Without them, a non-voter could not tell that all are lost.
+    pub(crate) seats: Option<Seats>,
     vote: Option<wire::Vote>,
     purged: Option<wire::LogId>,
     snapshot: Option<wire::Snapshot>,
@@ -53,14 +66,17 @@ struct State {
     /// The changes that wait for the writer. The limit of the log bounds them, because compaction needs a flush.
     queue: Vec<Change>,
     waiters: Vec<Waiter>,
+    table_bytes: usize,
     is_closed: bool,
 }
 
 type Waiter = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 #[derive(Clone, Debug)]
-enum Change {
-    Identity(Identity),
+pub(crate) enum Change {
+    /// Removes everything else.
+    StartOver(Identity),
+    Seats(Seats),
     Vote(wire::Vote),
     Append(wire::Entry),
     TruncateFrom(u64),
@@ -69,7 +85,7 @@ enum Change {
 }
 
 impl<H: Host> Store<H> {
-    pub(crate) fn new(contents: Contents) -> Arc<Self> {
+    pub(crate) fn new(contents: Contents, least_limit: usize) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State {
                 contents,
@@ -77,13 +93,17 @@ impl<H: Host> Store<H> {
             }),
             changed: Mutex::new(Types::<H>::watch_channel(()).0),
             election_ends: Mutex::new(Types::<H>::now()),
+            least_limit,
         })
     }
 
     /// Writes changes until the store is closed or the disk fails. It is not cancel-safe.
-    pub(crate) async fn write_behind(&self, host: &H, disk: Option<Disk>) -> io::Result<()> {
-        let (disk, mut changed, mut result) =
-            (disk.map(Arc::new), self.changed.lock().subscribe(), Ok(()));
+    pub(crate) async fn write_behind(
+        &self,
+        host: &H,
+        disk: Option<Arc<dyn Storage>>,
+    ) -> io::Result<()> {
+        let (mut changed, mut result, mut reserved) = (self.changed.lock().subscribe(), Ok(()), 0);
         loop {
             let (changes, waiters, is_closed) = {
                 let mut state = self.state.lock();
@@ -98,7 +118,18 @@ impl<H: Host> Store<H> {
                 .clone()
                 .filter(|_| result.is_ok() && !changes.is_empty())
             {
-                let write = move || disk.write(&changes).map_err(io::Error::other);
+                let wanted = reserved_bytes(self.state.lock().table_bytes);
+                let grows = mem::replace(&mut reserved, wanted) < wanted;
+                let write = move || {
+                    // The present space may be enough, so a failure only means another attempt at the next snapshot.
+                    if (grows || changes.iter().any(|it| matches!(it, Change::Snapshot(_))))
+                        && let Err(error) = disk.reserve(wanted)
+                        && grows
+                    {
+                        tracing::warn!(%error, bytes = wanted, "cannot reserve space for the replicated log, so a full disk can stop this voter; enlarge the volume");
+                    }
+                    disk.write(&changes)
+                };
                 result = host.run_blocking(write).await.flatten();
             }
             for waiter in waiters {
@@ -114,6 +145,58 @@ impl<H: Host> Store<H> {
                 return result.and(host.run_blocking(move || drop(disk)).await);
             }
         }
+    }
+
+    /// Empties the store for another log. All first voters get the same first entry, so any majority of them can start.
+    pub(crate) async fn start_over(
+        &self,
+        identity: &Identity,
+        seats: Option<Seats>,
+    ) -> io::Result<()> {
+        let mut changes = vec![Change::StartOver(identity.clone())];
+        changes.extend(seats.clone().map(Change::Seats));
+        if let Some(Seats { entry, membership }) = seats
+            && entry.index == 0
+            && membership.is_voter(identity.replica)
+        {
+            // openraft needs a vote that is not older than the last entry.
+            changes.push(Change::Vote(wire::Vote {
+                term: 1,
+                ..wire::Vote::default()
+            }));
+            changes.push(Change::Append(wire::Entry {
+                id: entry,
+                proposal: None,
+                membership: Some(membership),
+            }));
+        }
+        self.flush(changes).await
+    }
+
+    pub(crate) fn note_seats(&self, seats: Option<&Seats>) -> io::Result<()> {
+        if self.state.lock().contents.seats.as_ref() == seats {
+            return Ok(());
+        }
+        self.submit(seats.cloned().map(Change::Seats), None)
+    }
+
+    pub(crate) fn contents(&self) -> Contents {
+        self.state.lock().contents.clone()
+    }
+
+    pub(crate) fn owner(&self) -> (Identity, Option<Seats>) {
+        let contents = &self.state.lock().contents;
+        (contents.identity.clone(), contents.seats.clone())
+    }
+
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        self.state.lock().contents.vote.map(Into::into)
+    }
+
+    /// Returns the size of the entries from which a leader delays proposals, in bytes. It grows with the table, so
+    /// that snapshots take a constant share of the writes.
+    pub(crate) fn limit(&self) -> usize {
+        self.state.lock().table_bytes.max(self.least_limit)
     }
 
     pub(crate) fn close(&self) {
@@ -146,7 +229,7 @@ impl<H: Host> Store<H> {
 
     /// Returns whether the last election may still wait for disks that are as slow as this one.
     ///
-    /// An election takes several flushes in a row, and openraft's timeouts are fixed. So this replica neither asks for
+    /// An election takes several flushes in a row, which pings do not measure. So this replica neither asks for
     /// nor grants a pre-vote meanwhile. Otherwise each election would abort the one before.
     pub(crate) fn awaits_election(&self) -> bool {
         Types::<H>::now() < *self.election_ends.lock()
@@ -172,10 +255,10 @@ impl<H: Host> Store<H> {
         Ok(())
     }
 
-    async fn flush(&self, change: Change) -> io::Result<()> {
+    async fn flush(&self, changes: Vec<Change>) -> io::Result<()> {
         let (sender, flushed) = Types::<H>::oneshot();
         self.submit(
-            [change],
+            changes,
             Some(Box::new(move |result| drop(sender.send(result)))),
         )?;
         flushed
@@ -201,12 +284,13 @@ impl<H: Host> RaftLogReader<Types<H>> for Arc<Store<H>> {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let (state, mut bytes) = (self.state.lock(), 0);
+        let most = APPEND_BYTES.min(state.table_bytes.max(self.least_limit));
         let entries = state
             .contents
             .entries
             .range(start..end.max(start))
             .take_while(|(_, entry)| {
-                let has_room = bytes < 2 * MAX_PROPOSAL_BYTES;
+                let has_room = bytes < most;
                 bytes += entry.encoded_len();
                 has_room
             });
@@ -214,7 +298,7 @@ impl<H: Host> RaftLogReader<Types<H>> for Arc<Store<H>> {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.state.lock().contents.vote.map(Into::into))
+        Ok(self.vote())
     }
 }
 
@@ -238,7 +322,7 @@ impl<H: Host> RaftLogStorage<Types<H>> for Arc<Store<H>> {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let started = Types::<H>::now();
         *self.election_ends.lock() = started + CALL_TIMEOUT;
-        self.flush(Change::Vote((*vote).into())).await?;
+        self.flush(vec![Change::Vote((*vote).into())]).await?;
         let pause = (FLUSHES_PER_ELECTION * started.elapsed()).min(CALL_TIMEOUT);
         *self.election_ends.lock() = Types::<H>::now() + pause;
         Ok(())
@@ -271,15 +355,8 @@ impl<H: Host> RaftLogStorage<Types<H>> for Arc<Store<H>> {
 }
 
 impl Contents {
-    pub(crate) fn new(identity: Identity) -> Self {
-        Self {
-            identity,
-            ..Self::default()
-        }
-    }
-
     /// Applies a change, or returns false if it is outdated.
-    fn apply(&mut self, change: Change) -> bool {
+    pub(crate) fn apply(&mut self, change: Change) -> bool {
         let size = |entries: &BTreeMap<u64, wire::Entry>| {
             entries
                 .values()
@@ -287,7 +364,13 @@ impl Contents {
                 .sum::<usize>()
         };
         match change {
-            Change::Identity(identity) => self.identity = identity,
+            Change::StartOver(identity) => {
+                *self = Self {
+                    identity,
+                    ..Self::default()
+                }
+            }
+            Change::Seats(seats) => self.seats = Some(seats),
             Change::Vote(vote) => self.vote = Some(vote),
             Change::Append(entry) => {
                 self.bytes += entry.encoded_len();

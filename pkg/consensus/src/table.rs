@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::MAX_TABLE_BYTES;
+use crate::config::{MAX_TABLE_BYTES, RECORD_HOURS};
 
 /// The records of all tenants.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
@@ -18,6 +18,9 @@ pub struct Table {
     /// The sum of [`size`] over the records.
     #[prost(uint64, tag = "3")]
     bytes: u64,
+    /// The number of [`Operation::Age`] so far.
+    #[prost(uint64, tag = "4")]
+    hour: u64,
 }
 
 /// What the cluster has decided about a tenant. The default stands for an unknown tenant.
@@ -38,6 +41,26 @@ pub struct Record {
     /// The time that a new home's samples must follow, in milliseconds since the Unix epoch.
     #[prost(int64, tag = "5")]
     pub last_sample_ms: i64,
+    /// The term of the claim that has made the record, or has followed its deletion. No older state continues.
+    #[prost(uint64, tag = "6")]
+    pub first_term: u64,
+    /// Whether the tenant has certainly had no commit and no deletion, so that a state from before the log may continue.
+    #[prost(bool, tag = "7")]
+    pub may_import: bool,
+    /// The age of the table at the last claim, commit or deletion.
+    #[prost(uint64, tag = "8")]
+    pub used_hour: u64,
+}
+
+/// The conditions of a claim.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
+pub struct Claim {
+    /// The lowest acceptable new term, so that terms also rise from one log to the next.
+    #[prost(uint64, tag = "1")]
+    pub lowest_term: u64,
+    /// Whether it also succeeds if the home has [reserved](Record::reserved_ms) the tenant.
+    #[prost(bool, tag = "2")]
+    pub ends_reservation: bool,
 }
 
 /// A collection whose samples may have been written. Its term and number are the version of its state.
@@ -107,16 +130,16 @@ pub enum Operation {
     Read(()),
     /// Makes the proposer the home, in a new term.
     #[prost(message, tag = "4")]
-    Claim(()),
+    Claim(Claim),
     /// Confirms a collection of the home, which may then release its samples.
     #[prost(message, tag = "5")]
     Commit(Collection),
     /// Ends the term and the version, so that no state continues. The time of the last sample stays.
     #[prost(message, tag = "6")]
     Delete(()),
-    /// Removes the record of an idle or deleted tenant, unless it has a sample after this time (in milliseconds).
-    #[prost(int64, tag = "7")]
-    Expire(i64),
+    /// Counts an hour, and removes all records that were not used for a day. Only the leader proposes it.
+    #[prost(message, tag = "7")]
+    Age(()),
 }
 
 /// The answer to a command.
@@ -176,30 +199,60 @@ impl Table {
         proposal.commands.iter().map(answer).collect()
     }
 
+    /// Returns an estimate of its encoded size.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes as usize
+    }
+
+    fn age(&mut self) -> Outcome {
+        self.hour += 1;
+        for (tenant, record) in self
+            .records
+            .extract_if(.., |_, it| it.used_hour + RECORD_HOURS < self.hour)
+        {
+            self.bytes -= size(&tenant, &record);
+        }
+        Outcome::Accepted
+    }
+
     fn decide(&mut self, proposal: &Proposal, command: &Command) -> Outcome {
         let Command {
             tenant,
             term,
             operation,
         } = command;
-        let mut unknown = Record::default();
+        // Later, an unknown tenant may be one whose record has expired.
+        let mut unknown = Record {
+            may_import: self.hour <= RECORD_HOURS,
+            ..Record::default()
+        };
         let record = self.records.get_mut(tenant).unwrap_or(&mut unknown);
         let size_before = size(tenant, record);
         let is_home = record.home.as_ref() == Some(&proposal.proposer);
         match operation {
-            Some(Operation::Read(())) => {}
-            // These three are in effect already. The first answer may have been lost.
-            Some(Operation::Claim(())) if is_home && record.claim == proposal.id => {}
-            Some(Operation::Delete(())) if record.home.is_none() => {}
-            Some(Operation::Expire(_)) if record.term == 0 => {}
+            Some(Operation::Age(())) => return self.age(),
+            Some(Operation::Read(())) => return Outcome::Accepted,
+            // These two are in effect already. The first answer may have been lost.
+            Some(Operation::Claim(_)) if is_home && record.claim == proposal.id => {
+                return Outcome::Accepted;
+            }
+            Some(Operation::Delete(())) if record.term != 0 && record.home.is_none() => {
+                return Outcome::Accepted;
+            }
             _ if *term != record.term => return Outcome::Rejected,
-            Some(Operation::Claim(()))
+            Some(Operation::Claim(_) | Operation::Delete(()))
                 if record.term == 0 && self.bytes >= MAX_TABLE_BYTES as u64 =>
             {
                 return Outcome::Full;
             }
-            Some(Operation::Claim(())) => {
-                self.last_term += 1;
+            Some(Operation::Claim(claim))
+                if claim.ends_reservation || record.reserved_ms() == 0 =>
+            {
+                // The cap leaves room for all later terms, whatever a damaged state asks for.
+                self.last_term = (self.last_term + 1).max(claim.lowest_term.min(u64::MAX / 2));
+                if record.home.is_none() {
+                    record.first_term = self.last_term;
+                }
                 (record.term, record.claim) = (self.last_term, proposal.id);
                 record.home = Some(proposal.proposer.clone());
             }
@@ -214,15 +267,11 @@ impl Table {
                     ..Record::default()
                 };
             }
-            Some(Operation::Expire(until_ms)) if record.last_sample_ms <= *until_ms => {
-                *record = Record::default()
-            }
-            Some(Operation::Commit(_) | Operation::Expire(_)) | None => return Outcome::Rejected,
+            Some(Operation::Claim(_) | Operation::Commit(_)) | None => return Outcome::Rejected,
         }
+        record.used_hour = self.hour;
         self.bytes = self.bytes + size(tenant, record) - size_before;
-        if record.term == 0 {
-            self.records.remove(tenant);
-        } else if unknown.term != 0 {
+        if unknown.term != 0 {
             self.records.insert(tenant.clone(), unknown);
         }
         Outcome::Accepted
@@ -230,6 +279,12 @@ impl Table {
 }
 
 impl Record {
+    /// Returns the time for which candidates should wait for the present home, in milliseconds.
+    pub fn reserved_ms(&self) -> u64 {
+        let current = self.confirmed.as_ref().filter(|it| it.term == self.term);
+        current.map_or(0, |it| it.collection.reserved_ms)
+    }
+
     fn confirm(&mut self, writer: &str, collection: &Collection) {
         let order = |term, it: &Collection| (term, it.number, it.last_sample_ms);
         let last = self
@@ -244,6 +299,7 @@ impl Record {
                 collection: collection.clone(),
             });
         }
+        self.may_import = false;
         self.last_sample_ms = self.last_sample_ms.max(collection.last_sample_ms);
     }
 }
@@ -252,7 +308,7 @@ impl Record {
 fn size(tenant: &str, record: &Record) -> u64 {
     match record.term {
         0 => 0,
-        _ => (tenant.len() + 3 * record.home.as_ref().map_or(0, String::len) + 64) as u64,
+        _ => (tenant.len() + 3 * record.home.as_ref().map_or(0, String::len) + 80) as u64,
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::host::LogIdentity;
+use crate::gossip::LogIdentity;
 use crate::raft_types::{self as raft, EncodedProposal, LeaderId, Payload};
 use crate::table::Answer;
 
@@ -44,6 +44,7 @@ pub(crate) enum Call {
     /// A proposal that must not be relayed again.
     #[prost(bytes, tag = "11")]
     Relayed(Bytes),
+    /// Asks whether the recipient is a leader that reaches a quorum.
     #[prost(message, tag = "12")]
     Ping(()),
 }
@@ -81,12 +82,24 @@ pub(crate) struct Candidacy {
 }
 
 /// The owner of a log file.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Identity {
-    #[prost(message, required, tag = "1")]
-    pub(crate) log: LogIdentity,
+    #[prost(message, optional, tag = "1")]
+    pub(crate) log: Option<LogIdentity>,
     #[prost(fixed64, tag = "2")]
     pub(crate) replica: u64,
+    /// The id of the node in the ring.
+    #[prost(string, tag = "3")]
+    pub(crate) name: String,
+}
+
+/// The voters and learners, and the entry that has set them. That of the first voters is the default.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Seats {
+    #[prost(message, required, tag = "1")]
+    pub(crate) entry: LogId,
+    #[prost(message, required, tag = "2")]
+    pub(crate) membership: Membership,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -99,7 +112,7 @@ pub(crate) struct Vote {
     pub(crate) is_committed: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub(crate) struct LogId {
     #[prost(uint64, tag = "1")]
     pub(crate) term: u64,
@@ -120,7 +133,7 @@ pub(crate) struct Entry {
     pub(crate) membership: Option<Membership>,
 }
 
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub(crate) struct Membership {
     /// One set, or two during a change (joint consensus).
     #[prost(message, repeated, tag = "1")]
@@ -129,14 +142,14 @@ pub(crate) struct Membership {
     pub(crate) peers: BTreeMap<u64, Peer>,
 }
 
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub(crate) struct Voters {
     #[prost(fixed64, repeated, tag = "1")]
     pub(crate) ids: Vec<u64>,
 }
 
 /// A voter or learner. The log has these facts, because gossip forgets absent nodes.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub(crate) struct Peer {
     #[prost(string, tag = "1")]
     pub(crate) name: String,
@@ -156,6 +169,12 @@ pub(crate) struct Snapshot {
     pub(crate) membership: Membership,
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) table: Bytes,
+}
+
+impl Membership {
+    pub(crate) fn is_voter(&self, id: u64) -> bool {
+        self.voters.iter().any(|it| it.ids.contains(&id))
+    }
 }
 
 impl From<raft::Vote> for Vote {
@@ -287,3 +306,6 @@ impl From<Snapshot> for raft::Snapshot {
         }
     }
 }
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -27,7 +27,6 @@ const LEVELS: [&[&str]; 12] = [
         "pkg/consensus",
         "pkg/encoding",
         "integration/fixtures",
-        "pkg/homes",
         "pkg/kafka-ffi",
         "cmd/manual",
         "pkg/model",
@@ -35,6 +34,7 @@ const LEVELS: [&[&str]; 12] = [
         "pkg/scheduler",
     ],
     &[
+        "pkg/homes",
         "pkg/lifecycle",
         "pkg/otlp",
         "pkg/telemetry",

@@ -1,73 +1,78 @@
-//! A follower's failure detector for its leader, where that of openraft is not enough.
+//! Connects the [failure detector](crate::detector) to openraft, whose own election timer is off.
 
-use std::mem;
+use std::time::Duration;
 
-use openraft::async_runtime::Instant as _;
+use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::Fatal;
+use openraft::raft::TransferLeaderRequest;
 use openraft::type_config::TypeConfigExt as _;
 
 use super::Replica;
 use crate::config::{LEASE, TICK};
 use crate::host::Host;
-use crate::network;
-use crate::raft_types::Types;
+use crate::raft_types::{NO_REPLICA, Types, Vote};
 use crate::wire::{Call, Request};
 
-/// The result of the pings to the last leader.
-///
-/// Raft only needs the leader's own calls, so a leader that takes no calls would stay, and get no proposals. A follower
-/// therefore ignores a leader that it cannot call.
-#[derive(Default)]
-pub(super) struct LeaderLink {
-    unreachable: Option<u64>,
-    /// Whether a call has come since the last ping. A replica that was removed must not ping forever.
-    was_called: bool,
-}
-
 impl<H: Host> Replica<H> {
-    /// Returns whether to answer a call of this leader or candidate.
-    pub(super) fn accepts_call(&self, sender: u64) -> bool {
-        let mut link = self.link.lock();
-        link.was_called = true;
-        link.unreachable != Some(sender)
-    }
-
-    /// Pings the last leader. It never returns.
-    pub(super) async fn ping_leader(&self, host: &H) {
-        let mut leader = None;
+    /// Pings the leader as long as that calls, so a removed replica becomes quiet. It never returns.
+    pub(super) async fn ping_leader(&self) {
         loop {
-            Types::<H>::sleep(TICK).await;
-            if !mem::take(&mut self.link.lock().was_called) {
-                continue;
-            }
-            leader = self
-                .leader()
-                .or(leader)
-                .filter(|(id, _)| *id != self.identity.replica);
-            let mut unreachable = None;
-            if let Some((id, name)) = &leader {
+            let pause = Types::<H>::sleep(TICK);
+            let is_called = self.network.detector.lock().is_called();
+            if is_called && let Some((_, name)) = self.leader().filter(|it| it.0 != self.id) {
                 let ping = Request {
-                    log: self.identity.log,
+                    log: self.network.log,
                     call: Some(Call::Ping(())),
                     ..Request::default()
                 };
-                let response = Types::<H>::timeout(LEASE, network::send(host, name, ping)).await;
-                unreachable = (!matches!(response, Ok(Ok(_)))).then_some(*id);
+                let pinging = Types::<H>::timeout(LEASE / 2, self.network.send(&name, ping));
+                if let Some(Ok(Ok(response))) =
+                    Types::<H>::cancellable_by(pinging, self.next_election()).await
+                    && response.is_accepted
+                {
+                    self.network.detector.lock().ping_answered();
+                }
             }
-            self.link.lock().unreachable = unreachable;
+            pause.await;
         }
     }
 
-    /// Asks for pre-votes when the leader's lease has just ended. openraft's timer would wait for up to another lease.
-    pub(super) async fn campaign_if_due(&self) -> Result<(), Fatal<Types<H>>> {
-        let metrics = self.metrics();
-        let silence = metrics
-            .last_leader_contact
-            .map(|at| at.into_inner().elapsed());
-        let is_following = metrics.state.is_follower() && metrics.vote.committed;
-        if is_following && silence.is_some_and(|it| (LEASE..LEASE + 2 * TICK).contains(&it)) {
+    /// Asks for pre-votes at each tick at which this voter suspects its leader.
+    pub(super) async fn campaign_if_due(&self, elapsed: Duration) -> Result<(), Fatal<Types<H>>> {
+        self.network.detector.lock().tick(elapsed);
+        if self.is_known() && self.gives_up_leader().await? {
             self.raft.trigger().elect(true).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether it takes part in pre-votes. In that case, it ends the lease of its leader.
+    pub(super) async fn gives_up_leader(&self) -> Result<bool, Fatal<Types<H>>> {
+        if !self.suspects() || self.is_leader() || self.store.awaits_election() {
+            return Ok(false);
+        }
+        // A hand-over without a successor only ends the lease. That is safe, because reads go through the log.
+        let request = TransferLeaderRequest::new(self.vote(), NO_REPLICA, None);
+        Ok(self.raft.handle_transfer_leader(request).await?.is_ok())
+    }
+
+    pub(super) fn suspects(&self) -> bool {
+        let (vote, mut detector) = (self.vote(), self.network.detector.lock());
+        detector.voted(vote);
+        detector.suspects()
+    }
+
+    /// Returns whether it is a voter or learner. A removed voter can be needed until its removal is committed.
+    fn is_known(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        metrics
+            .borrow_watched()
+            .membership_config
+            .get_node(&self.id)
+            .is_some()
+    }
+
+    fn vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
     }
 }

@@ -1,10 +1,11 @@
-//! Routes proposals to the leader, as hedged requests.
+//! Batches commands into proposals, and routes those to the leader, as hedged requests.
 //!
 //! A timeout cannot tell a slow leader from a dead or unreachable one. So a proposer keeps waiting for the leader, and
 //! meanwhile asks one voter after the other to relay the proposal.
 
 use std::collections::VecDeque;
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -13,13 +14,14 @@ use openraft::async_runtime::{Select2, WatchReceiver as _};
 use openraft::type_config::TypeConfigExt as _;
 use prost::Message as _;
 
-use super::{Node, Replica, random};
-use crate::config::{CALL_TIMEOUT, MAX_PROPOSAL_BYTES, TICK};
+use super::{Node, Replica, random_id};
+use crate::config::{APPEND_BYTES, CALL_TIMEOUT, PACE, TICK};
 use crate::error::ProposeError;
-use crate::host::{Host, LogIdentity};
+use crate::gossip::LogIdentity;
+use crate::host::Host;
 use crate::network;
 use crate::raft_types::{EncodedProposal, Types};
-use crate::table::{Answer, Command, Proposal};
+use crate::table::{Answer, Command, Operation, Proposal};
 use crate::wire::{Call, Request, Response};
 
 /// A generator's place among the proposals that the leader is committing.
@@ -29,24 +31,48 @@ struct Admission<'a, H: Host> {
 }
 
 impl<H: Host> Node<H> {
+    /// Proposes the submitted commands, with one batch in flight. It never returns.
+    pub(super) async fn keep_proposing(&self) {
+        let shared = &self.shared;
+        loop {
+            let batch = {
+                let mut queue = shared.queue.lock();
+                let batch = queue.next_batch();
+                if !queue.answers.is_empty() {
+                    shared.answered.notify_one();
+                }
+                batch
+            };
+            let Some(batch) = batch else {
+                shared.submitted.notified().await;
+                continue;
+            };
+            let nodes = shared.discovery.lock().members.len() as u32;
+            let pause = Types::<H>::sleep((PACE * nodes).min(TICK));
+            let result = match self.log().filter(|it| it.number() == batch.log) {
+                Some(log) => self.propose(log, batch.commands).await,
+                None => Err(ProposeError::OtherLog),
+            };
+            shared.queue.lock().finish(result);
+            shared.answered.notify_one();
+            if batch.is_last {
+                pause.await;
+            }
+        }
+    }
+
     /// Commits commands to a log, and returns an answer for each once most voters have flushed them.
-    ///
-    /// The leader takes one proposal of a node at a time, so batch all tenants that are due. It is cancel-safe, but the
-    /// commands may still take effect.
-    pub async fn propose(
+    async fn propose(
         &self,
         log: LogIdentity,
         commands: Vec<Command>,
     ) -> Result<Vec<Answer>, ProposeError> {
         let proposal = Proposal {
-            id: random::<H>(),
-            proposer: self.config.name.clone(),
+            id: random_id::<H>(),
+            proposer: self.shared.config.name.clone(),
             commands,
         };
         let encoded = Bytes::from(proposal.encode_to_vec());
-        if encoded.len() > MAX_PROPOSAL_BYTES {
-            return Err(ProposeError::TooLarge);
-        }
         let deadline = Types::<H>::now() + CALL_TIMEOUT;
         let (mut attempts, mut known, mut idle) =
             (FuturesUnordered::new(), Vec::new(), VecDeque::new());
@@ -54,7 +80,7 @@ impl<H: Host> Node<H> {
             if self.log() != Some(log) {
                 return Err(ProposeError::OtherLog);
             }
-            let untried = self.routes(log).find(|name| !known.contains(name));
+            let untried = self.next_route(&known);
             known.extend(untried.clone());
             attempts.extend(
                 untried
@@ -67,7 +93,7 @@ impl<H: Host> Node<H> {
                     Select2::First(Some((_, Some(response))))
                         if response.answers.len() == proposal.commands.len() =>
                     {
-                        self.state.lock().leader = Some(response.leader);
+                        *self.last_leader.lock() = Some(response.leader);
                         return Ok(response.answers);
                     }
                     Select2::First(Some((failed, _))) => idle.push_back(failed),
@@ -85,10 +111,10 @@ impl<H: Host> Node<H> {
         proposal: Bytes,
     ) -> Option<Response> {
         let (_, leader) = replica.leader()?;
-        if leader == self.config.name {
+        if leader == self.shared.config.name {
             return self.commit(replica, proposal).await;
         }
-        let relaying = self.send(replica.identity.log, &leader, Call::Relayed(proposal));
+        let relaying = self.send(replica.network.log, &leader, Call::Relayed(proposal));
         Types::<H>::cancellable_by(relaying, replica.next_election()).await?
     }
 
@@ -105,21 +131,24 @@ impl<H: Host> Node<H> {
         Some(Response {
             is_accepted: true,
             answers: written.data,
-            leader: self.config.name.clone(),
+            leader: self.shared.config.name.clone(),
             ..Response::default()
         })
     }
 
-    /// Returns the nodes that may reach the leader, the most likely first.
-    fn routes(&self, log: LogIdentity) -> impl Iterator<Item = String> {
-        let members = self.host.members();
-        let voters = members
-            .iter()
-            .filter(|it| it.announcement.is_voter && it.announcement.log == Some(log));
-        let mut voters: Vec<_> = voters.collect();
-        voters.sort_by_key(|it| (it.standing, !it.announcement.is_leader));
-        let names: Vec<_> = voters.iter().map(|it| it.name.clone()).collect();
-        self.state.lock().leader.clone().into_iter().chain(names)
+    /// Returns the untried node that is most likely to reach the leader.
+    fn next_route(&self, tried: &[String]) -> Option<String> {
+        let (status, last) = (self.status(), self.last_leader.lock().clone());
+        // The last leader is newer than gossip, unless this node has been idle. Then its own replica may know better.
+        let own = self
+            .replica()
+            .filter(|it| !it.suspects())
+            .and_then(|it| Some(it.leader()?.1));
+        let leaders = [&own, &last, &status.leader].into_iter().flatten();
+        leaders
+            .chain(status.voters().map(|it| &it.name))
+            .find(|it| !tried.contains(it))
+            .cloned()
     }
 
     async fn attempt(
@@ -128,8 +157,10 @@ impl<H: Host> Node<H> {
         to: String,
         proposal: Bytes,
     ) -> (String, Option<Response>) {
-        let response = match self.replica().filter(|it| it.identity.log == log) {
-            _ if to != self.config.name => self.send(log, &to, Call::Propose(proposal)).await,
+        let response = match self.replica().filter(|it| it.network.log == log) {
+            _ if to != self.shared.config.name => {
+                self.send(log, &to, Call::Propose(proposal)).await
+            }
             Some(replica) => self.commit_or_relay(&replica, proposal).await,
             None => None,
         };
@@ -152,12 +183,12 @@ impl<H: Host> Node<H> {
     /// the writes to disks that are already slow.
     fn admit(&self, replica: &Replica<H>, proposal: &Bytes) -> Option<Admission<'_, H>> {
         // An entry that cannot be decoded would stop every replica.
-        let proposal = Some(proposal).filter(|it| it.len() <= MAX_PROPOSAL_BYTES)?;
+        let proposal = Some(proposal).filter(|it| it.len() <= APPEND_BYTES)?;
         let proposer = Proposal::decode(proposal.clone()).ok()?.proposer;
         let stored = replica.store.bytes();
-        let committing = &mut self.state.lock().committing;
+        let committing = &mut *self.committing.lock();
         if committing.contains_key(&proposer)
-            || stored + committing.values().sum::<usize>() > self.config.log_bytes
+            || stored + committing.values().sum::<usize>() > replica.store.limit()
         {
             return None;
         }
@@ -170,6 +201,28 @@ impl<H: Host> Node<H> {
 }
 
 impl<H: Host> Replica<H> {
+    /// Ages the table after each hour in which this replica has led, so that expiry needs no wall clock. It never returns.
+    pub(super) async fn count_hours(&self) {
+        let commands = vec![Command::new("", 0, Operation::Age(()))];
+        let proposal = EncodedProposal(
+            Proposal {
+                commands,
+                ..Proposal::default()
+            }
+            .encode_to_vec()
+            .into(),
+        );
+        loop {
+            let mut minutes = 0;
+            while minutes < 60 {
+                Types::<H>::sleep(Duration::from_mins(1)).await;
+                minutes += u32::from(self.is_leader());
+            }
+            // A failure only delays the expiry.
+            self.raft.client_write(proposal.clone()).await.ok();
+        }
+    }
+
     /// Returns when the replica changes its vote or stops.
     pub(super) async fn next_election(&self) {
         let mut metrics = self.raft.server_metrics();
@@ -180,6 +233,6 @@ impl<H: Host> Replica<H> {
 
 impl<H: Host> Drop for Admission<'_, H> {
     fn drop(&mut self) {
-        self.node.state.lock().committing.remove(&self.proposer);
+        self.node.committing.lock().remove(&self.proposer);
     }
 }

@@ -1,14 +1,17 @@
 //! The leader's reconciliation loop for the voters: it adds learners, promotes them, and hands over the leadership.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use openraft::async_runtime::Instant as _;
 use openraft::type_config::TypeConfigExt as _;
 use openraft::{ChangeMembers, RaftMetrics};
 
 use super::Replica;
-use crate::config::{LEASE, SEAT_TIME, TICK, VOTER_ABSENCE};
-use crate::host::{Host, LogIdentity, Member, Role, Standing};
+use crate::config::{SEAT_TIME, TICK, VOTER_ABSENCE};
+use crate::gossip::{LogIdentity, Member, Standing};
+use crate::host::Host;
+use crate::log::Shared;
 use crate::raft_types::{Instant, LogId, Types};
 use crate::seats::{self, Candidate};
 use crate::wire::Peer;
@@ -29,7 +32,7 @@ enum Step {
 }
 
 /// Reconciles the voters whenever the replica leads. It never returns.
-pub(super) async fn maintain<H: Host>(host: &H, replica: &Replica<H>) {
+pub(super) async fn maintain<H: Host>(shared: &Shared, replica: &Replica<H>) {
     let mut progress = BTreeMap::new();
     loop {
         Types::<H>::sleep(TICK).await;
@@ -38,12 +41,13 @@ pub(super) async fn maintain<H: Host>(host: &H, replica: &Replica<H>) {
             continue;
         }
         let metrics = replica.metrics();
-        observe(&mut progress, &metrics);
-        let candidates = candidates(&host.members(), replica.identity.log, &progress, &metrics);
+        observe(&mut progress, &metrics, replica.patience());
+        let members = shared.discovery.lock().members.clone();
+        let candidates = candidates(&members, replica.network.log, &progress, &metrics);
         let Some(step) = next_step(&candidates, &progress, &metrics) else {
             continue;
         };
-        tracing::info!(?step, "changing the voters or the leader of the log");
+        tracing::debug!(?step, "changing the voters or the leader of the log");
         let running = async {
             match step {
                 // Removed voters stay as learners at first, so that they learn of their removal.
@@ -60,7 +64,11 @@ pub(super) async fn maintain<H: Host>(host: &H, replica: &Replica<H>) {
     }
 }
 
-fn observe<H: Host>(progress: &mut BTreeMap<u64, Progress<H>>, metrics: &RaftMetrics<Types<H>>) {
+fn observe<H: Host>(
+    progress: &mut BTreeMap<u64, Progress<H>>,
+    metrics: &RaftMetrics<Types<H>>,
+    patience: Duration,
+) {
     let start = |has_caught_up| Progress {
         since: Types::<H>::now(),
         goal: metrics.local_committed,
@@ -71,7 +79,7 @@ fn observe<H: Host>(progress: &mut BTreeMap<u64, Progress<H>>, metrics: &RaftMet
         let progress = progress.entry(*id).or_insert_with(|| start(false));
         let answered = metrics.heartbeat.as_ref().and_then(|it| *it.get(id)?);
         let answers =
-            *id == metrics.id || answered.is_some_and(|at| at.into_inner().elapsed() < LEASE);
+            *id == metrics.id || answered.is_some_and(|at| at.into_inner().elapsed() < patience);
         if answers && matched(metrics, *id) >= progress.goal {
             *progress = start(true);
         }
@@ -85,16 +93,8 @@ fn candidates<H: Host>(
     progress: &BTreeMap<u64, Progress<H>>,
     metrics: &RaftMetrics<Types<H>>,
 ) -> Vec<Candidate> {
-    let peer_of = |it: &Member| Peer {
-        name: it.name.clone(),
-        zone: it.zone.clone(),
-        is_witness: it.role == Role::Witness,
-    };
-    let id_of = |it: &Member| {
-        it.announcement
-            .replica
-            .filter(|_| it.announcement.log == Some(log))
-    };
+    let offer =
+        |it: &Member| Candidate::offered_by(it).filter(|_| it.announcement.log == Some(log));
     let membership = &metrics.membership_config;
     let known = membership.nodes().map(|(id, peer)| {
         let member = members.iter().find(|it| it.name == peer.name);
@@ -104,7 +104,7 @@ fn candidates<H: Host>(
             .map(|it| it.since.elapsed())
             .unwrap_or_default();
         let is_replaced =
-            member.and_then(id_of).is_some_and(|it| it != *id) && !is_current(progress, *id);
+            member.and_then(offer).is_some_and(|it| it.id != *id) && !is_current(progress, *id);
         let standing = match member.map_or(Standing::Absent, |it| it.standing) {
             Standing::Gone => Standing::Gone,
             _ if is_replaced || silence >= VOTER_ABSENCE => Standing::Gone,
@@ -116,20 +116,17 @@ fn candidates<H: Host>(
         };
         Candidate {
             id: *id,
-            peer: member.map_or_else(|| peer.clone(), peer_of),
+            peer: member
+                .and_then(offer)
+                .map_or_else(|| peer.clone(), |it| it.peer),
             has_seat,
             standing,
         }
     });
-    let offered = members.iter().filter_map(|it| {
-        let id = id_of(it).filter(|id| membership.get_node(id).is_none())?;
-        Some(Candidate {
-            id,
-            peer: peer_of(it),
-            has_seat: false,
-            standing: it.standing,
-        })
-    });
+    let offered = members
+        .iter()
+        .filter_map(offer)
+        .filter(|it| membership.get_node(&it.id).is_none());
     known.chain(offered).collect()
 }
 

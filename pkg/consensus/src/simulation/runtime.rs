@@ -4,7 +4,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::hash::{DefaultHasher, Hash};
 use std::ops::{Add, AddAssign, Range, Sub, SubAssign};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) const OUTSIDE: usize = 0;
 const UPTIME: Duration = Duration::from_secs(86_400);
 
 thread_local! {
-    static EXECUTOR: RefCell<Option<Executor>> = const { RefCell::new(None) };
+    static EXECUTOR: RefCell<Option<Box<Executor>>> = const { RefCell::new(None) };
 }
 
 #[derive(Debug)]
@@ -44,6 +44,7 @@ pub(crate) struct Process {
     /// The speed of its monotonic clock, in percent.
     speed: u32,
     pub(crate) is_dead: bool,
+    pub(crate) is_paused: bool,
     pub(crate) frozen_until_ms: u64,
     /// If not 0, it gets the CPU for 20 ms in each period of this length, like a throttled container.
     pub(crate) period_ms: u64,
@@ -55,7 +56,7 @@ struct Executor {
     serial: u64,
     current: usize,
     processes: Vec<Process>,
-    tasks: BTreeMap<u64, (usize, BoxFuture<'static, ()>)>,
+    tasks: BTreeMap<u64, (usize, BoxFuture<'static, ()>, Waker)>,
     timers: BTreeMap<(Duration, u64), Waker>,
     ready: Arc<Mutex<BTreeSet<u64>>>,
     trace: DefaultHasher,
@@ -63,49 +64,89 @@ struct Executor {
 
 struct TaskWaker(u64, Arc<Mutex<BTreeSet<u64>>>);
 
-/// Drops the remaining tasks, and names the seed of a failed run.
-struct Run(u64);
+/// An executor while it does not run. A thread can have several.
+pub(crate) struct Runtime(Option<Box<Executor>>);
 
-/// Runs a simulation. Returns its result, and a hash of each poll, call and write to a disk, with their times.
-pub(crate) fn run<T>(seed: u64, test: impl Future<Output = T>) -> (T, u64) {
-    let ready = Arc::new(Mutex::new(BTreeSet::from([0])));
-    EXECUTOR.set(Some(Executor {
-        now: Duration::ZERO,
-        random: SmallRng::seed_from_u64(seed),
-        serial: 0,
-        current: OUTSIDE,
-        processes: vec![Process {
-            speed: 100,
-            ..Process::default()
-        }],
-        tasks: BTreeMap::new(),
-        timers: BTreeMap::new(),
-        ready: ready.clone(),
-        trace: DefaultHasher::new(),
-    }));
-    let _run = Run(seed);
-    let mut test = pin!(test);
-    loop {
-        let id = with(Executor::next_task);
-        trace(id);
-        let waker = Waker::from(Arc::new(TaskWaker(id, ready.clone())));
-        let mut context = Context::from_waker(&waker);
-        if id == 0 {
-            if let Poll::Ready(result) = test.as_mut().poll(&mut context) {
-                return (result, with(|it| it.trace.finish()));
+/// Takes the executor back from the thread, also after a panic.
+struct Entered<'a>(&'a mut Runtime);
+
+impl Runtime {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self(Some(Box::new(Executor {
+            now: Duration::ZERO,
+            random: SmallRng::seed_from_u64(seed),
+            serial: 0,
+            current: OUTSIDE,
+            processes: vec![Process {
+                speed: 100,
+                ..Process::default()
+            }],
+            tasks: BTreeMap::new(),
+            timers: BTreeMap::new(),
+            ready: Arc::default(),
+            trace: DefaultHasher::new(),
+        })))
+    }
+
+    /// Runs work that uses the other functions of this module.
+    pub(crate) fn enter<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        self.0 = EXECUTOR.replace(self.0.take());
+        let _entered = Entered(self);
+        work()
+    }
+
+    /// Runs all tasks until `main` has ended.
+    pub(crate) fn block_on<T>(&mut self, main: impl Future<Output = T>) -> T {
+        self.enter(|| {
+            let (mut main, waker) = (pin!(main), with(|it| it.waker(0)));
+            loop {
+                if let Poll::Ready(result) = main.as_mut().poll(&mut Context::from_waker(&waker)) {
+                    return result;
+                }
+                while let id @ 1.. = with(Executor::next_task) {
+                    poll_task(id);
+                }
             }
-        } else if let Some((process, mut task)) = with(|it| it.tasks.remove(&id))
-            && !change(process, |it| it.is_dead)
-            && (!with(|it| it.enter(process, id, &waker))
-                || task.poll_unpin(&mut context).is_pending())
-        {
-            with(|it| it.tasks.insert(id, (process, task)));
-        }
+        })
     }
 }
 
+fn poll_task(id: u64) {
+    trace(id);
+    if let Some((process, mut task, waker)) = with(|it| it.tasks.remove(&id))
+        && !change(process, |it| it.is_dead)
+        && (!with(|it| it.enter(process, id, &waker))
+            || task
+                .poll_unpin(&mut Context::from_waker(&waker))
+                .is_pending())
+    {
+        with(|it| it.tasks.insert(id, (process, task, waker)));
+    }
+}
+
+/// Runs a test. Returns its result, and a hash of each poll, call and write to a disk, with their times.
+#[cfg(test)]
+pub(crate) fn run<T>(seed: u64, test: impl Future<Output = T>) -> (T, u64) {
+    use std::hash::Hasher as _;
+    use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+    let mut runtime = Runtime::new(seed);
+    let result =
+        catch_unwind(AssertUnwindSafe(|| runtime.block_on(test))).unwrap_or_else(|panic| {
+            eprintln!(
+                "failed at {} ms with SPANMILL_SEEDS={seed}..{}",
+                runtime.enter(now_ms),
+                seed + 1
+            );
+            resume_unwind(panic)
+        });
+    (result, runtime.enter(|| with(|it| it.trace.finish())))
+}
+
 pub(crate) fn trace(event: impl Hash) {
-    with(|it| (it.now, event).hash(&mut it.trace));
+    if cfg!(test) {
+        with(|it| (it.now, event).hash(&mut it.trace));
+    }
 }
 
 pub(crate) fn now_ms() -> u64 {
@@ -137,8 +178,12 @@ pub(crate) fn change<T>(process: usize, change: impl FnOnce(&mut Process) -> T) 
 
 /// Ends a process. None of its tasks is polled again.
 pub(crate) fn kill(process: usize) {
+    change(process, |it| it.is_dead = true);
+    wake(process);
+}
+
+pub(crate) fn wake(process: usize) {
     with(|it| {
-        it.processes[process].is_dead = true;
         let tasks = it.tasks.iter().filter(|(_, task)| task.0 == process);
         it.ready.lock().extend(tasks.map(|(id, _)| id));
     });
@@ -152,7 +197,8 @@ pub(crate) fn spawn_in<T: Send + 'static>(
     let task = task.boxed().map(|output| drop(sender.send(output))).boxed();
     with(|it| {
         it.serial += 1;
-        it.tasks.insert(it.serial, (process, task));
+        it.tasks
+            .insert(it.serial, (process, task, it.waker(it.serial)));
         it.ready.lock().insert(it.serial);
     });
     result
@@ -165,6 +211,10 @@ fn with<T>(work: impl FnOnce(&mut Executor) -> T) -> T {
 }
 
 impl Executor {
+    fn waker(&self, task: u64) -> Waker {
+        Arc::new(TaskWaker(task, self.ready.clone())).into()
+    }
+
     fn next_task(&mut self) -> u64 {
         self.current = OUTSIDE;
         while self.ready.lock().is_empty() {
@@ -194,7 +244,7 @@ impl Executor {
                 .insert((Duration::from_millis(resume_ms), task), waker.clone());
         }
         self.current = number;
-        resume_ms == now_ms
+        resume_ms == now_ms && !process.is_paused
     }
 
     fn timer(&mut self, deadline: Duration) -> Sleep {
@@ -255,7 +305,14 @@ impl AsyncRuntime for Simulated {
     }
 
     fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
-        run(0, future).0
+        Runtime::new(0).block_on(future)
+    }
+
+    async fn spawn_blocking<F: FnOnce() -> T + Send + 'static, T: Send + 'static>(
+        work: F,
+    ) -> std::io::Result<T> {
+        wait(1).await;
+        Ok(work())
     }
 }
 
@@ -343,17 +400,17 @@ impl Wake for TaskWaker {
     }
 }
 
-impl Drop for Run {
+impl Drop for Entered<'_> {
     fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!(
-                "failed at {} ms with SPANMILL_SEEDS={}..{}",
-                now_ms(),
-                self.0,
-                self.0 + 1
-            );
-        }
-        with(|it| it.processes.iter_mut().for_each(|it| it.is_dead = true));
-        while with(|it| it.tasks.pop_first()).is_some() {}
+        self.0.0 = EXECUTOR.replace(self.0.0.take());
+    }
+}
+
+impl Drop for Runtime {
+    fn drop(&mut self) {
+        self.enter(|| {
+            with(|it| it.processes.iter_mut().for_each(|it| it.is_dead = true));
+            while with(|it| it.tasks.pop_first()).is_some() {}
+        });
     }
 }

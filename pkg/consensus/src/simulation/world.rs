@@ -1,4 +1,4 @@
-//! The machines, their network and their gossip. A node's name is the number of its machine.
+//! The machines, their disks and their network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -7,10 +7,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::disk::{Handle, Volume};
-use super::runtime::{OUTSIDE, Simulated, change, now_ms, random, spawn_in, trace, wait};
-use super::workload::History;
-use crate::{Host, LogFile, Member, Node, Standing};
+use super::file::{Handle, Volume};
+use super::runtime::{
+    OUTSIDE, Simulated, change, kill, new_process, now_ms, random, spawn_in, trace, wait,
+};
+use crate::host::Host;
+use crate::log::Shared;
+use crate::node::Node;
+use crate::store::{Change, Contents, Opened, Storage};
+use crate::{Config, Log};
 
 #[derive(Default)]
 pub(super) struct World {
@@ -21,39 +26,97 @@ pub(super) struct World {
     pub(super) loss_percent: u64,
     /// The additional delay of each message.
     pub(super) delay_ms: u64,
-    pub(super) history: History,
+    pub(super) uses_redb: bool,
+    /// Whether a machine without a process drops messages. Otherwise it refuses them.
+    pub(super) are_dead_silent: bool,
+    numbers: BTreeMap<String, usize>,
+    #[cfg(test)]
+    pub(super) history: super::tests::History,
 }
 
+/// The kinds of messages that can fail separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Traffic {
+pub enum Traffic {
+    /// The gossip in this crate's own tests.
+    #[cfg(test)]
     Gossip,
+    /// The requests of calls.
     Requests,
+    /// Their responses.
     Answers,
+}
+
+/// The faults of a disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Disk {
+    /// The duration of a transaction.
+    pub flush_ms: u64,
+    /// Whether it has no room for a new file.
+    pub is_full: bool,
+    /// Whether every operation fails.
+    pub is_broken: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Machine {
-    /// The letter of its zone, in upper case for a distributor.
-    pub(super) letter: char,
     pub(super) process: Option<(usize, Arc<Node<SimulatedHost>>)>,
+    pub(super) disk: Disk,
+    /// The flushed log. This model of redb is much faster, and the tests of the store show that they behave alike.
+    pub(super) stored: Option<Contents>,
     pub(super) volume: Arc<Mutex<Volume>>,
-    /// The duration of a transaction on its disk.
-    pub(super) disk_ms: u64,
-    pub(super) clock_lead_ms: i64,
-    /// The error in the speed of its monotonic clock, from its next start.
-    pub(super) drift_percent: i32,
-    pub(super) is_leaving: bool,
-    /// The last gossip of each node, and its time.
-    pub(super) heard: BTreeMap<usize, (u64, Member)>,
-    pub(super) waiting_since_ms: Option<u64>,
-    pub(super) longest_wait_ms: u64,
+    pub(super) calls: u64,
+    pub(super) bytes: u64,
+    #[cfg(test)]
+    pub(super) test: super::tests::Extras,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct SimulatedHost {
     pub(super) world: Arc<Mutex<World>>,
     pub(super) number: usize,
     pub(super) process: usize,
+}
+
+impl World {
+    fn count(&mut self, ends: [usize; 2], calls: u64, message: &[u8]) {
+        for number in ends {
+            self.machines[number].calls += calls;
+            self.machines[number].bytes += message.len() as u64;
+        }
+    }
+
+    /// Returns the number of the machine with this name, and adds it if it is new.
+    pub(super) fn number(&mut self, name: &str) -> usize {
+        self.numbers.get(name).copied().unwrap_or_else(|| {
+            self.numbers.insert(name.to_owned(), self.machines.len());
+            self.machines.push(Machine::default());
+            self.machines.len() - 1
+        })
+    }
+}
+
+/// Starts a node whose monotonic clock has this speed, in percent.
+pub(super) fn start(world: &Arc<Mutex<World>>, config: Config, speed: u32) -> (SimulatedHost, Log) {
+    let number = world.lock().number(&config.name);
+    let host = SimulatedHost {
+        world: world.clone(),
+        number,
+        process: new_process(speed),
+    };
+    let (process, shared) = (host.process, Shared::new(config, random(0..u64::MAX)));
+    let node = Arc::new(Node::new(shared.clone(), Arc::new(host.clone())));
+    host.machine(|it| it.process = Some((process, node.clone())));
+    drop(spawn_in(process, async move {
+        node.run().await;
+        kill(process);
+    }));
+    (
+        host,
+        Log {
+            shared,
+            thread: None,
+        },
+    )
 }
 
 impl Machine {
@@ -68,48 +131,38 @@ impl SimulatedHost {
     pub(super) fn machine<T>(&self, work: impl FnOnce(&mut Machine) -> T) -> T {
         work(&mut self.world.lock().machines[self.number])
     }
+}
 
-    pub(super) async fn gossip(self: Arc<Self>, node: Arc<Node<Self>>, mut own: Member) {
-        loop {
-            own.announcement = node.announcement();
-            if self.machine(|it| it.is_leaving) {
-                own.standing = Standing::Leaving;
+impl Storage for SimulatedHost {
+    fn write(&self, changes: &[Change]) -> io::Result<()> {
+        self.machine(|it| {
+            let stored = it
+                .stored
+                .as_mut()
+                .filter(|_| !it.disk.is_broken)
+                .ok_or(io::ErrorKind::Other)?;
+            for change in changes {
+                stored.apply(change.clone());
             }
-            {
-                let World { machines, cuts, .. } = &mut *self.world.lock();
-                for (to, machine) in machines.iter_mut().enumerate() {
-                    if !cuts.contains(&(Traffic::Gossip, self.number, to)) {
-                        machine.heard.insert(self.number, (now_ms(), own.clone()));
-                    }
-                }
-            }
-            wait(random(500..1_500)).await;
-        }
+            Ok(())
+        })
+    }
+
+    fn reserve(&self, _: u64) -> io::Result<()> {
+        Ok(())
     }
 }
 
 impl Host for SimulatedHost {
     type Runtime = Simulated;
 
-    fn members(&self) -> Arc<[Member]> {
-        let now_ms = now_ms();
-        let judge = |(heard_ms, member): &(u64, Member)| Member {
-            standing: if now_ms > heard_ms + 5_000 {
-                Standing::Absent
-            } else {
-                member.standing
-            },
-            ..member.clone()
-        };
-        self.machine(|it| it.heard.values().map(judge).collect())
-    }
-
     async fn call(&self, to: &str, request: Bytes) -> io::Result<Bytes> {
         let (world, from, to) = (
             self.world.clone(),
             self.number,
-            to.parse::<usize>().unwrap(),
+            self.world.lock().number(to),
         );
+        world.lock().count([from, to], 1, &request);
         trace((from, to, &request));
         // The request travels on if its sender gives up or crashes.
         let call = spawn_in(OUTSIDE, async move {
@@ -117,18 +170,29 @@ impl Host for SimulatedHost {
             let (process, node) = world.lock().machines[to].running()?;
             let response = spawn_in(process, async move { node.answer(request).await }).await;
             travel(&world, (Traffic::Answers, to, from)).await?;
-            response.ok()?.ok()
+            response
+                .ok()?
+                .ok()
+                .inspect(|it| world.lock().count([from, to], 0, it))
         });
         call.await
             .unwrap()
             .ok_or_else(|| io::Error::other("the call has failed"))
     }
 
-    fn open_file(&self) -> io::Result<Box<dyn LogFile>> {
-        Ok(Box::new(Handle(
-            self.machine(|it| it.volume.clone()),
-            self.process,
-        )))
+    fn open(&self) -> io::Result<Opened> {
+        if self.world.lock().uses_redb {
+            let file = Handle(self.machine(|it| it.volume.clone()), self.process);
+            return crate::store::Disk::open(Arc::new(file));
+        }
+        let contents = self.machine(|it| match it.disk {
+            Disk {
+                is_broken: true, ..
+            } => Err(io::ErrorKind::Other),
+            Disk { is_full: true, .. } if it.stored.is_none() => Err(io::ErrorKind::StorageFull),
+            _ => Ok(it.stored.get_or_insert_default().clone()),
+        })?;
+        Ok((Arc::new(self.clone()), contents))
     }
 
     async fn run_blocking<T: Send + 'static>(
@@ -142,7 +206,7 @@ impl Host for SimulatedHost {
             .lock()
             .machines
             .get(self.number)
-            .is_some_and(|it| now_ms() < started_ms + it.disk_ms)
+            .is_some_and(|it| now_ms() < started_ms + it.disk.flush_ms)
         {
             wait(50).await;
         }
@@ -150,7 +214,7 @@ impl Host for SimulatedHost {
     }
 }
 
-/// Delays a message. Like TCP, it gives no error for a cut or a dead machine, and retransmits for a while.
+/// Delays a message. Like TCP, it gives no error for a cut, and retransmits for a while.
 async fn travel(world: &Mutex<World>, link: (Traffic, usize, usize)) -> Option<()> {
     let is_disturbed = random(0..100) < world.lock().loss_percent;
     if is_disturbed && random(0..2) == 0 {
@@ -158,12 +222,13 @@ async fn travel(world: &Mutex<World>, link: (Traffic, usize, usize)) -> Option<(
     }
     let delay_ms = world.lock().delay_ms;
     wait(delay_ms + random(1..if is_disturbed { 4_000 } else { 5 })).await;
-    for _ in 0..40 {
+    let are_dead_silent = world.lock().are_dead_silent;
+    for _ in 0..100 {
         let is_cut = world.lock().cuts.contains(&link);
-        if !is_cut && world.lock().machines[link.2].running().is_some() {
+        if !is_cut && (!are_dead_silent || world.lock().machines[link.2].running().is_some()) {
             return Some(());
         }
-        wait(500).await;
+        wait(200).await;
     }
     None
 }

@@ -1,13 +1,13 @@
 //! The tables of redb. They are read only at the start; all functions block.
 
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 
 use prost::Message;
 use redb::{Database, ReadableTable, StorageBackend as _, TableDefinition};
 
-use super::{Change, Contents};
+use super::{Change, Contents, Opened, Storage};
 use crate::file::{LogFile, ReservedFile};
-use crate::wire::Identity;
 
 /// The entries, by index and part.
 const ENTRIES: TableDefinition<(u64, u64), &[u8]> = TableDefinition::new("entries");
@@ -17,57 +17,61 @@ const IDENTITY: u64 = 1;
 const VOTE: u64 = 2;
 const PURGED: u64 = 3;
 const SNAPSHOT: u64 = 4;
+const SEATS: u64 = 5;
 
 /// The size of a part in bytes. redb gives a value contiguous space, rounded up to a power of two.
 const PART_BYTES: usize = (16 << 10) - 128;
 /// The size of redb's cache in bytes. Its default is 1 GiB.
-const CACHE_BYTES: usize = 4 << 20;
+const CACHE_BYTES: usize = 1 << 20;
 
 type Parts<'a> = redb::Table<'a, (u64, u64), &'static [u8]>;
 
-pub(crate) struct Disk(Database);
+pub(crate) struct Disk {
+    database: Database,
+    file: Arc<dyn LogFile>,
+}
+
+impl Storage for Disk {
+    fn write(&self, changes: &[Change]) -> io::Result<()> {
+        self.commit(changes).map_err(io::Error::other)
+    }
+
+    fn reserve(&self, bytes: u64) -> io::Result<()> {
+        self.file.allocate(bytes)
+    }
+}
 
 impl Disk {
-    /// Opens a log. Returns `None` if the file has none, or a damaged one.
-    pub(crate) fn open(
-        file: Box<dyn LogFile>,
-        reserved_bytes: u64,
-    ) -> io::Result<Option<(Self, Contents)>> {
-        let file = ReservedFile::open(file, reserved_bytes)?;
-        match Self::start(file).and_then(|disk| Ok(disk.load()?.map(|contents| (disk, contents)))) {
+    /// Opens a log. If the file has none or a damaged one, it gets an empty one.
+    pub(crate) fn open(file: Arc<dyn LogFile>) -> io::Result<Opened> {
+        match Self::start(&file).and_then(|disk| Ok((disk.load()?, disk))) {
+            Ok((contents, disk)) => return Ok((Arc::new(disk), contents)),
             Err(error) if is_damage(&error) => {
                 tracing::error!(%error, "the replicated log is damaged, so this node joins as a new replica");
-                Ok(None)
             }
-            result => result.map_err(io::Error::other),
+            Err(redb::Error::Io(error)) => return Err(error),
+            Err(error) => return Err(io::Error::other(error)),
         }
+        ReservedFile::open(file.clone())?.set_len(0)?;
+        file.flush()?;
+        let disk = Self::start(&file).map_err(io::Error::other)?;
+        Ok((Arc::new(disk), Contents::default()))
     }
 
-    /// Replaces the contents of the file by an empty log.
-    pub(crate) fn create(
-        file: Box<dyn LogFile>,
-        reserved_bytes: u64,
-        identity: Identity,
-    ) -> io::Result<Self> {
-        let file = ReservedFile::open(file, reserved_bytes)?;
-        file.set_len(0)?;
-        file.sync_data()?;
-        let disk = Self::start(file).map_err(io::Error::other)?;
-        disk.write(&[Change::Identity(identity)])
-            .map_err(io::Error::other)?;
-        Ok(disk)
-    }
-
-    /// Writes and flushes the changes in one transaction.
-    pub(super) fn write(&self, changes: &[Change]) -> Result<(), redb::Error> {
-        let transaction = self.0.begin_write()?;
+    fn commit(&self, changes: &[Change]) -> Result<(), redb::Error> {
+        let transaction = self.database.begin_write()?;
         let (mut entries, mut values) = (
             transaction.open_table(ENTRIES)?,
             transaction.open_table(VALUES)?,
         );
         for change in changes {
             match change {
-                Change::Identity(identity) => put(&mut values, IDENTITY, identity)?,
+                Change::StartOver(identity) => {
+                    entries.retain(|_, _| false)?;
+                    values.retain(|_, _| false)?;
+                    put(&mut values, IDENTITY, identity)?;
+                }
+                Change::Seats(seats) => put(&mut values, SEATS, seats)?,
                 Change::Vote(vote) => put(&mut values, VOTE, vote)?,
                 Change::Snapshot(snapshot) => put(&mut values, SNAPSHOT, snapshot)?,
                 Change::Append(entry) => put(&mut entries, entry.id.index, entry)?,
@@ -82,30 +86,33 @@ impl Disk {
         Ok(transaction.commit()?)
     }
 
-    fn start(file: ReservedFile) -> Result<Self, redb::Error> {
+    fn start(file: &Arc<dyn LogFile>) -> Result<Self, redb::Error> {
         let mut builder = Database::builder();
         // Without the check, a damaged file can cause a panic.
         builder
             .set_cache_size(CACHE_BYTES)
             .set_check_integrity_on_open(true);
-        Ok(Self(builder.create_with_backend(file)?))
+        let reserved = ReservedFile::open(file.clone()).map_err(redb::Error::Io)?;
+        Ok(Self {
+            database: builder.create_with_backend(reserved)?,
+            file: file.clone(),
+        })
     }
 
-    fn load(&self) -> Result<Option<Contents>, redb::Error> {
+    fn load(&self) -> Result<Contents, redb::Error> {
         // Unlike a read, this transaction takes a missing table for an empty one. It is not committed.
-        let transaction = self.0.begin_write()?;
+        let transaction = self.database.begin_write()?;
         let (entries, values) = (
             transaction.open_table(ENTRIES)?,
             transaction.open_table(VALUES)?,
         );
-        let Some(identity) = get(&values, IDENTITY)? else {
-            return Ok(None);
-        };
         let mut contents = Contents {
             vote: get(&values, VOTE)?,
             purged: get(&values, PURGED)?,
             snapshot: get(&values, SNAPSHOT)?,
-            ..Contents::new(identity)
+            seats: get(&values, SEATS)?,
+            identity: get(&values, IDENTITY)?.unwrap_or_default(),
+            ..Contents::default()
         };
         for part in entries.iter()? {
             if let (index, 0) = part?.0.value()
@@ -114,7 +121,7 @@ impl Disk {
                 contents.apply(Change::Append(entry));
             }
         }
-        Ok(Some(contents))
+        Ok(contents)
     }
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _};
-use openraft::RaftSnapshotBuilder;
 use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{AsyncRuntime as _, RaftSnapshotBuilder};
 use prost::Message as _;
 
 use super::{Change, Store};
@@ -16,13 +16,14 @@ use crate::table::{Proposal, Table};
 
 pub(crate) struct Machine<H: Host> {
     store: Arc<Store<H>>,
-    table: Table,
+    /// Shared only while another thread encodes it.
+    table: Arc<Table>,
     applied: SnapshotMeta,
 }
 
 pub(crate) struct SnapshotWriter<H: Host> {
     store: Arc<Store<H>>,
-    snapshot: Snapshot,
+    snapshot: io::Result<Snapshot>,
 }
 
 impl<H: Host> Machine<H> {
@@ -30,7 +31,7 @@ impl<H: Host> Machine<H> {
     pub(crate) fn new(store: Arc<Store<H>>) -> Self {
         Self {
             store,
-            table: Table::default(),
+            table: Arc::default(),
             applied: SnapshotMeta::default(),
         }
     }
@@ -56,7 +57,8 @@ impl<H: Host> RaftStateMachine<Types<H>> for Machine<H> {
             match entry.payload {
                 Payload::Blank => {}
                 Payload::Normal(proposal) => {
-                    answers = self.table.apply(&Proposal::decode(proposal.0)?)
+                    answers = Arc::make_mut(&mut self.table).apply(&Proposal::decode(proposal.0)?);
+                    self.store.state.lock().table_bytes = self.table.bytes();
                 }
                 Payload::Membership(membership) => {
                     self.applied.last_membership =
@@ -72,10 +74,13 @@ impl<H: Host> RaftStateMachine<Types<H>> for Machine<H> {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotWriter<H> {
-        let snapshot = Snapshot {
-            meta: self.applied.clone(),
-            snapshot: self.table.encode_to_vec().into(),
+        // Further entries wait meanwhile, but heartbeats do not.
+        let (meta, table) = (self.applied.clone(), self.table.clone());
+        let encode = move || Snapshot {
+            meta,
+            snapshot: table.encode_to_vec().into(),
         };
+        let snapshot = H::Runtime::spawn_blocking(encode).await;
         SnapshotWriter {
             store: self.store.clone(),
             snapshot,
@@ -83,13 +88,17 @@ impl<H: Host> RaftStateMachine<Types<H>> for Machine<H> {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
-        let table = Table::decode(snapshot.clone())?;
+        let encoded = snapshot.clone();
+        let table = H::Runtime::spawn_blocking(move || Table::decode(encoded)).await??;
+        self.store.state.lock().table_bytes = table.bytes();
         let snapshot = Snapshot {
             meta: meta.clone(),
             snapshot,
         };
-        self.store.flush(Change::Snapshot(snapshot.into())).await?;
-        (self.table, self.applied) = (table, meta.clone());
+        self.store
+            .flush(vec![Change::Snapshot(snapshot.into())])
+            .await?;
+        (self.table, self.applied) = (Arc::new(table), meta.clone());
         Ok(())
     }
 
@@ -109,9 +118,13 @@ impl<H: Host> RaftSnapshotBuilder<Types<H>> for SnapshotWriter<H> {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let snapshot = self
+            .snapshot
+            .as_ref()
+            .map_err(|error| io::Error::other(error.to_string()))?;
         self.store
-            .flush(Change::Snapshot(self.snapshot.clone().into()))
+            .flush(vec![Change::Snapshot(snapshot.clone().into())])
             .await?;
-        Ok(self.snapshot.clone())
+        Ok(snapshot.clone())
     }
 }

@@ -6,20 +6,12 @@ use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 
 use super::*;
-use crate::simulation::disk::{Handle, Volume};
+use crate::config::REQUIRED_BYTES;
+use crate::file::LogFile;
+use crate::simulation::file::{Handle, Volume};
 use crate::simulation::runtime::{OUTSIDE, new_process, random, run, spawn_in};
 use crate::simulation::world::SimulatedHost;
-use crate::{Collection, Command, LogFile, LogIdentity, Operation, Proposal, Table};
-
-const RESERVED_BYTES: u64 = 1 << 20;
-const IDENTITY: Identity = Identity {
-    log: LogIdentity {
-        generation: 1,
-        founded_ms: 2,
-        nonce: 3,
-    },
-    replica: 4,
-};
+use crate::wire::tests::{LOG, VOTE, id};
 
 struct Builder;
 
@@ -32,8 +24,8 @@ impl StoreBuilder<Types<SimulatedHost>, Arc<Store<SimulatedHost>>, Machine<Simul
         ((), Arc<Store<SimulatedHost>>, Machine<SimulatedHost>),
         StorageError<Types<SimulatedHost>>,
     > {
-        let disk = Disk::create(Box::new(Handle(Arc::default(), OUTSIDE)), 0, IDENTITY).unwrap();
-        let store = Store::new(Contents::new(IDENTITY));
+        let (disk, contents) = Disk::open(Arc::new(Handle(Arc::default(), OUTSIDE))).unwrap();
+        let store = Store::new(contents, APPEND_BYTES);
         let writer = store.clone();
         drop(spawn_in(OUTSIDE, async move {
             writer
@@ -44,8 +36,8 @@ impl StoreBuilder<Types<SimulatedHost>, Arc<Store<SimulatedHost>>, Machine<Simul
     }
 }
 
-fn real_file(path: &Path) -> Box<dyn LogFile> {
-    Box::new(
+fn real_file(path: &Path) -> Arc<dyn LogFile> {
+    Arc::new(
         File::options()
             .read(true)
             .write(true)
@@ -59,13 +51,13 @@ fn real_file(path: &Path) -> Box<dyn LogFile> {
 fn random_change(contents: &Contents) -> Change {
     let first = contents.purged.map_or(0, |it| it.index + 1);
     let end = first + contents.entries.len() as u64;
-    let id = |index| wire::LogId {
-        term: 1,
-        leader: 2,
-        index,
-    };
     let bytes = vec![random(0..256) as u8; random(0..40_000) as usize >> random(0..8)].into();
-    match random(0..8) {
+    match random(0..9) {
+        8 if random(0..4) == 0 => Change::StartOver(Identity {
+            log: Some(LOG),
+            replica: random(0..9),
+            name: "a".to_owned(),
+        }),
         0 => Change::Vote(wire::Vote {
             term: random(0..3),
             ..wire::Vote::default()
@@ -87,66 +79,20 @@ fn random_change(contents: &Contents) -> Change {
 
 /// Returns changes that use every stored field.
 fn example() -> Vec<Change> {
-    let id = |index| wire::LogId {
-        term: 5,
-        leader: 4,
-        index,
-    };
-    let collection = Collection {
-        number: 6,
-        last_sample_ms: 7,
-        holder: Some("b".to_owned()),
-        reserved_ms: 8,
-    };
-    let commands = vec![
-        Command::new("x", 0, Operation::Claim(())),
-        Command::new("x", 1, Operation::Commit(collection)),
-        Command::new("y", 0, Operation::Read(())),
-        Command::new("y", 0, Operation::Delete(())),
-        Command::new("y", 0, Operation::Expire(9)),
-    ];
-    let (proposal, mut table) = (
-        Proposal {
-            id: 10,
-            proposer: "a".to_owned(),
-            commands,
-        },
-        Table::default(),
-    );
-    table.apply(&proposal);
-    let peer = wire::Peer {
-        name: "a".to_owned(),
-        zone: "z".to_owned(),
-        is_witness: true,
-    };
-    let membership = wire::Membership {
-        voters: vec![wire::Voters { ids: vec![4] }],
-        peers: [(4, peer)].into(),
-    };
-    vec![
-        Change::Vote(wire::Vote {
-            term: 5,
-            leader: 4,
-            is_committed: true,
+    let example = wire::tests::example();
+    let mut changes = vec![
+        Change::StartOver(Identity {
+            log: Some(LOG),
+            replica: 4,
+            name: "a".to_owned(),
         }),
-        Change::Snapshot(wire::Snapshot {
-            applied: Some(id(2)),
-            membership_id: Some(id(1)),
-            membership: membership.clone(),
-            table: table.encode_to_vec().into(),
-        }),
+        Change::Seats(example.seats),
+        Change::Vote(VOTE),
+        Change::Snapshot(example.snapshot),
         Change::Purge(id(2)),
-        Change::Append(wire::Entry {
-            id: id(3),
-            proposal: Some(proposal.encode_to_vec().into()),
-            membership: None,
-        }),
-        Change::Append(wire::Entry {
-            id: id(4),
-            proposal: None,
-            membership: Some(membership),
-        }),
-    ]
+    ];
+    changes.extend(example.entries.into_iter().map(Change::Append));
+    changes
 }
 
 #[test]
@@ -160,32 +106,23 @@ fn forall_power_failures_a_transaction_is_whole_or_absent() {
     for seed in 0..60 {
         run(seed, async {
             let volume = Arc::<Mutex<Volume>>::default();
-            let file = || Box::new(Handle(volume.clone(), new_process(100)));
+            let file = || Arc::new(Handle(volume.clone(), new_process(100)));
             // The contents that the next start may find.
-            let mut allowed = vec![None, Some(Contents::new(IDENTITY))];
+            let mut allowed = vec![Contents::default()];
             for _ in 0..8 {
                 volume.lock().flushes_left = Some(random(0..25));
-                let Ok(stored) = Disk::open(file(), RESERVED_BYTES) else {
+                let Ok((disk, mut contents)) = Disk::open(file()) else {
                     continue;
                 };
-                assert!(allowed.contains(&stored.as_ref().map(|it| it.1.clone())));
-                let create = || {
-                    Some((
-                        Disk::create(file(), RESERVED_BYTES, IDENTITY).ok()?,
-                        Contents::new(IDENTITY),
-                    ))
-                };
-                let Some((disk, mut contents)) = stored.or_else(create) else {
-                    continue;
-                };
+                assert!(allowed.contains(&contents));
                 while volume.lock().flushes_left.is_some() {
                     let before = contents.clone();
                     let changes = (0..3).filter_map(|_| {
                         Some(random_change(&contents)).filter(|it| contents.apply(it.clone()))
                     });
                     let has_failed = disk.write(&changes.collect::<Vec<_>>()).is_err();
-                    allowed = vec![Some(contents.clone())];
-                    allowed.extend(has_failed.then_some(Some(before)));
+                    allowed = vec![contents.clone()];
+                    allowed.extend(has_failed.then_some(before));
                 }
             }
             lost_sectors += volume.lock().lost_sectors;
@@ -199,17 +136,18 @@ fn real_file_keeps_its_space_and_tells_damage_from_a_newer_format() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
     let open = || {
-        Disk::open(real_file(&path), RESERVED_BYTES)
-            .map(|it| it.is_some())
+        Disk::open(real_file(&path))
+            .map(|it| it.1.identity.log.is_some())
             .map_err(|it| it.kind())
     };
     assert_eq!(open(), Ok(false));
-    Disk::create(real_file(&path), RESERVED_BYTES, IDENTITY)
+    Disk::open(real_file(&path))
         .unwrap()
+        .0
         .write(&example())
         .unwrap();
     assert_eq!(open(), Ok(true));
-    assert!(fs::metadata(&path).unwrap().blocks() * 512 >= RESERVED_BYTES);
+    assert!(fs::metadata(&path).unwrap().blocks() * 512 >= REQUIRED_BYTES);
     real_file(&path).write(8_192, &vec![7; 500_000]).unwrap();
     assert_eq!(open(), Ok(false));
     real_file(&path).write(8, &[2]).unwrap();
@@ -221,18 +159,20 @@ fn real_file_keeps_its_space_and_tells_damage_from_a_newer_format() {
 fn file_of_format_1_opens() {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/formats/log/v1");
     if !fixture.exists() {
-        Disk::create(real_file(&fixture), 0, IDENTITY)
+        Disk::open(real_file(&fixture))
             .unwrap()
+            .0
             .write(&example())
             .unwrap();
+        // The reserved rest is empty.
+        let bytes = fs::read(&fixture).unwrap();
+        let length = u64::from_le_bytes(bytes[16..24].try_into().unwrap());
+        fs::write(&fixture, &bytes[..4_096 + length as usize]).unwrap();
         panic!("{} is a new fixture: commit it", fixture.display());
     }
     let copy = tempfile::NamedTempFile::new().unwrap();
     fs::copy(fixture, &copy).unwrap();
-    let mut expected = Contents::new(IDENTITY);
+    let mut expected = Contents::default();
     assert!(example().into_iter().all(|it| expected.apply(it)));
-    assert_eq!(
-        Disk::open(real_file(copy.path()), 0).unwrap().unwrap().1,
-        expected
-    );
+    assert_eq!(Disk::open(real_file(copy.path())).unwrap().1, expected);
 }

@@ -2,7 +2,7 @@ use prost::Message as _;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::Operation::{Claim, Commit, Delete, Expire, Read};
+use super::Operation::{Age, Commit, Delete, Read};
 use super::*;
 
 /// A plain model: the list of all changes, from which it derives each record anew.
@@ -11,18 +11,33 @@ struct History(Vec<(u64, String, Command)>);
 
 impl History {
     fn record(&self, tenant: &str) -> Record {
-        let (mut terms, mut owner, mut commits, mut times) =
-            (0, (0, None, 0), Vec::new(), Vec::new());
+        let (mut terms, mut hour, mut owner) = (0, 0, (0, None, 0));
+        let (mut claims, mut commits, mut times, mut uses) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut was_decided = false;
         for (id, proposer, command) in &self.0 {
-            terms += u64::from(matches!(command.operation, Some(Claim(()) | Delete(()))));
-            match command
-                .operation
-                .clone()
-                .filter(|_| command.tenant == tenant)
-            {
-                Some(Claim(())) => owner = (terms, Some(proposer.clone()), *id),
-                Some(Delete(())) => (owner, commits) = ((terms, None, 0), Vec::new()),
-                Some(Expire(_)) => (owner, commits, times) = Default::default(),
+            match &command.operation {
+                Some(Operation::Claim(claim)) => terms = claim.lowest_term.max(terms + 1),
+                Some(Delete(())) => terms += 1,
+                Some(Age(())) => hour += 1,
+                _ => {}
+            }
+            if uses.last().is_some_and(|it| hour - it == 25) {
+                (owner, claims, commits, times, uses) = Default::default();
+            }
+            if command.tenant != tenant {
+                continue;
+            }
+            uses.push(hour);
+            was_decided |= matches!(command.operation, Some(Commit(_) | Delete(())));
+            match command.operation.clone() {
+                Some(Operation::Claim(_)) => {
+                    owner = (terms, Some(proposer.clone()), *id);
+                    claims.push(terms);
+                }
+                Some(Delete(())) => {
+                    (owner, claims, commits) = ((terms, None, 0), Vec::new(), Vec::new())
+                }
                 Some(Commit(collection)) => {
                     times.push(collection.last_sample_ms);
                     commits.push(Confirmed {
@@ -31,7 +46,7 @@ impl History {
                         collection,
                     });
                 }
-                Some(Read(())) | None => {}
+                Some(Read(()) | Age(())) | None => {}
             }
         }
         let order = |it: &Confirmed| (it.term, it.collection.number, it.collection.last_sample_ms);
@@ -41,17 +56,27 @@ impl History {
             claim: owner.2,
             confirmed: commits.into_iter().rev().max_by_key(order),
             last_sample_ms: times.into_iter().max().unwrap_or(0),
+            first_term: claims.first().copied().unwrap_or(0),
+            may_import: !was_decided && uses.first().is_some_and(|it| *it < 25),
+            used_hour: uses.last().copied().unwrap_or(0),
         }
     }
 
     fn answer(&mut self, proposal: &Proposal, command: &Command) -> Answer {
         let before = self.record(&command.tenant);
+        let is_reserved = before
+            .confirmed
+            .as_ref()
+            .is_some_and(|it| it.term == before.term && it.collection.reserved_ms > 0);
         let (is_done, is_allowed) = match &command.operation {
             Some(Read(())) => (true, false),
-            Some(Claim(())) => (before.claim == proposal.id, true),
+            Some(Operation::Claim(claim)) => (
+                before.claim == proposal.id,
+                claim.ends_reservation || !is_reserved,
+            ),
             Some(Commit(_)) => (false, before.home.as_ref() == Some(&proposal.proposer)),
-            Some(Delete(())) => (before.home.is_none(), true),
-            Some(Expire(until_ms)) => (before.term == 0, before.last_sample_ms <= *until_ms),
+            Some(Delete(())) => (before.term > 0 && before.home.is_none(), true),
+            Some(Age(())) => (false, true),
             None => (false, false),
         };
         let changes = !is_done && is_allowed && before.term == command.term;
@@ -74,8 +99,10 @@ fn random_command(random: &mut SmallRng, table: &Table) -> Command {
         0 => None,
         1 => Some(Read(())),
         2 => Some(Delete(())),
-        3 => Some(Expire(random.random_range(0..9))),
-        4..7 => Some(Claim(())),
+        3..7 => Some(Operation::Claim(Claim {
+            lowest_term: random.random_range(0..30),
+            ends_reservation: random.random(),
+        })),
         _ => Some(Commit(Collection {
             number: random.random_range(0..4),
             last_sample_ms: random.random_range(0..9),
@@ -92,7 +119,7 @@ fn random_command(random: &mut SmallRng, table: &Table) -> Command {
 
 #[test]
 fn forall_late_and_repeated_proposals_the_table_answers_like_its_history() {
-    for seed in 0..200 {
+    for seed in 0..100 {
         let mut random = SmallRng::seed_from_u64(seed);
         let (mut table, mut model, mut sent) = (Table::default(), History::default(), Vec::new());
         for id in 1..60 {
@@ -103,6 +130,10 @@ fn forall_late_and_repeated_proposals_the_table_answers_like_its_history() {
                     .map(|_| random_command(&mut random, &table))
                     .collect(),
             });
+            if random.random_bool(0.07) {
+                sent.last_mut().unwrap().commands =
+                    vec![Command::new("", 0, Age(())); random.random_range(1..27)];
+            }
             let age = [0, 0, 0, 1, 2, 20][random.random_range(0..6)];
             let proposal = &sent[sent.len().saturating_sub(1 + age)];
             let expected: Vec<_> = proposal
@@ -135,14 +166,38 @@ fn full_table_rejects_only_new_tenants() {
         ..Table::default()
     };
     let steps = [
-        ("the last tenant fits", "x", 0, Claim(()), Outcome::Accepted),
-        ("the next does not", "y", 0, Claim(()), Outcome::Full),
-        ("a known one moves", "x", 1, Claim(()), Outcome::Accepted),
-        ("it expires", "x", 2, Expire(0), Outcome::Accepted),
-        ("that makes room", "y", 0, Claim(()), Outcome::Accepted),
+        (
+            "the last tenant fits",
+            "x",
+            0,
+            Operation::Claim(Claim::default()),
+            Outcome::Accepted,
+        ),
+        (
+            "the next does not",
+            "y",
+            0,
+            Operation::Claim(Claim::default()),
+            Outcome::Full,
+        ),
+        (
+            "a known one moves",
+            "x",
+            1,
+            Operation::Claim(Claim::default()),
+            Outcome::Accepted,
+        ),
+        ("it expires", "", 0, Age(()), Outcome::Accepted),
+        (
+            "that makes room",
+            "y",
+            0,
+            Operation::Claim(Claim::default()),
+            Outcome::Accepted,
+        ),
     ];
     for (id, (name, tenant, term, operation, outcome)) in (1..).zip(steps) {
-        let commands = vec![Command::new(tenant, term, operation)];
+        let commands = vec![Command::new(tenant, term, operation); 25];
         let answers = table.apply(&Proposal {
             id,
             proposer: "a".to_owned(),

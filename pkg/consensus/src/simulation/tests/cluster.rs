@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use super::runtime::{Process, change, kill, new_process, now_ms, spawn_in, wait};
 use super::workload::generate;
-use super::world::{Machine, SimulatedHost, Traffic, World};
-use crate::{Announcement, Config, Member, Node, Role, Standing, Status};
+use crate::simulation::runtime::{Process, change, kill, now_ms, random, spawn_in, wait};
+use crate::simulation::world::{self, Machine, SimulatedHost, Traffic, World};
+use crate::{Config, Log, Member, Role, Standing, Status};
 
 /// The limit of the log in bytes. It is so small that a snapshot is due every few seconds.
 pub(super) const LOG_BYTES: usize = 8 << 10;
@@ -15,31 +15,36 @@ pub(super) const ALL_TRAFFIC: &[Traffic] = &[Traffic::Gossip, Traffic::Requests,
 
 pub(super) struct Cluster {
     pub(super) world: Arc<Mutex<World>>,
+    /// Whether it has the limits of production, and the test makes all proposals.
     pub(super) has_default_limits: bool,
 }
 
 impl Cluster {
     /// Returns stopped machines. Each letter is the zone of a generator, or in upper case of a distributor.
     pub(super) fn new(layout: &str) -> Self {
-        let machines = layout.chars().map(|letter| Machine {
-            letter,
-            ..Machine::default()
-        });
-        let world = World {
-            machines: machines.collect(),
-            ..World::default()
-        };
+        let mut world = World::default();
+        (world.uses_redb, world.are_dead_silent) = (true, true);
+        for (name, letter) in layout.chars().enumerate() {
+            let number = world.number(&name.to_string());
+            world.machines[number].test.letter = letter;
+        }
         Self {
             world: Arc::new(Mutex::new(world)),
             has_default_limits: false,
         }
     }
 
-    /// Starts all nodes, lets the first found the log, and waits for the choice of voters.
+    pub(super) fn found(&self, number: usize, now_ms: i64) {
+        self.node(number)
+            .adopt(&self.node(number).plan(now_ms).unwrap());
+    }
+
+    /// Lets the first node found the log alone, so that it leads. Then starts the others, and waits for their seats.
     pub(super) async fn form(&self) {
+        self.start(0);
+        wait(300).await;
+        self.found(0, 0);
         self.start_all();
-        wait(100).await;
-        assert!(self.node(0).found(0));
         wait(7_000).await;
         self.reset_waits();
     }
@@ -63,8 +68,11 @@ impl Cluster {
         self.world.lock().machines.iter_mut().for_each(work);
     }
 
-    pub(super) fn node(&self, number: usize) -> Arc<Node<SimulatedHost>> {
-        self.machine(number).running().unwrap().1
+    pub(super) fn node(&self, number: usize) -> Log {
+        Log {
+            shared: self.machine(number).running().unwrap().1.shared.clone(),
+            thread: None,
+        }
     }
 
     pub(super) fn process(&self, number: usize, work: impl FnOnce(&mut Process)) {
@@ -79,39 +87,27 @@ impl Cluster {
         if machine.running().is_some() {
             return;
         }
-        let process = new_process((100 + machine.drift_percent) as u32);
-        let role = if machine.letter.is_lowercase() {
+        let speed = (100 + machine.test.drift_percent) as u32;
+        let role = if machine.test.letter.is_lowercase() {
             Role::Generator
         } else {
             Role::Witness
         };
         let mut config = Config::new(number.to_string(), role);
         if !self.has_default_limits {
-            (config.log_bytes, config.reserved_bytes) = (LOG_BYTES, 1 << 20);
+            config.log_bytes = LOG_BYTES;
         }
-        let host = Arc::new(SimulatedHost {
-            world: self.world.clone(),
-            number,
-            process,
-        });
-        let node = Arc::new(Node::new(config, host.clone()));
-        let own = Member {
-            name: number.to_string(),
-            zone: machine.letter.to_lowercase().to_string(),
-            role,
-            standing: Standing::Present,
-            announcement: Announcement::default(),
-        };
-        machine.process = Some((process, node.clone()));
-        (machine.heard, machine.is_leaving, machine.waiting_since_ms) = Default::default();
-        drop(spawn_in(process, host.clone().gossip(node.clone(), own)));
-        if role == Role::Generator {
-            drop(spawn_in(process, generate(host, node.clone())));
+        (
+            machine.test.heard,
+            machine.test.is_leaving,
+            machine.test.waiting_since_ms,
+        ) = Default::default();
+        drop(machine);
+        let (host, node) = world::start(&self.world, config, speed);
+        drop(spawn_in(host.process, gossip(host.clone(), node.clone())));
+        if role == Role::Generator && !self.has_default_limits {
+            drop(spawn_in(host.process, generate(host, node)));
         }
-        drop(spawn_in(process, async move {
-            node.run().await;
-            kill(process);
-        }));
     }
 
     pub(super) fn start_all(&self) {
@@ -145,9 +141,14 @@ impl Cluster {
         let Some((_, node)) = self.machine(number).running() else {
             return;
         };
-        self.machine(number).is_leaving = true;
-        wait(4_000).await;
-        node.stop();
+        self.machine(number).test.is_leaving = true;
+        for _ in 0..25 {
+            wait(200).await;
+            if node.shared.discovery.lock().has_handed_over() {
+                break;
+            }
+        }
+        node.shared.stop();
         wait(500).await;
         self.crash(&[number]).await;
     }
@@ -175,14 +176,14 @@ impl Cluster {
     pub(super) fn heal(&self) {
         self.world.lock().cuts.clear();
         self.world.lock().loss_percent = 0;
-        self.each(|it| (it.disk_ms, it.volume.lock().is_broken) = (0, false));
+        self.each(|it| (it.disk.flush_ms, it.volume.lock().is_broken) = (0, false));
         self.all()
             .into_iter()
             .for_each(|number| self.process(number, |it| it.period_ms = 0));
         self.start_all();
     }
 
-    pub(super) fn statuses(&self) -> Vec<(usize, Status)> {
+    pub(super) fn statuses(&self) -> Vec<(usize, Arc<Status>)> {
         let status = |number| Some((number, self.machine(number).running()?.1.status()));
         self.all().into_iter().filter_map(status).collect()
     }
@@ -205,13 +206,8 @@ impl Cluster {
     }
 
     pub(super) fn voters(&self) -> Vec<usize> {
-        let seats = self
-            .node(self.leader())
-            .status()
-            .seats
-            .into_iter()
-            .filter(|it| it.is_voter);
-        let mut voters: Vec<_> = seats.map(|it| it.name.parse().unwrap()).collect();
+        let status = self.node(self.leader()).status();
+        let mut voters: Vec<_> = status.voters().map(|it| it.name.parse().unwrap()).collect();
         voters.sort_unstable();
         voters
     }
@@ -219,7 +215,8 @@ impl Cluster {
     /// Starts a new measurement of the waits.
     pub(super) fn reset_waits(&self) {
         self.each(|it| {
-            (it.longest_wait_ms, it.waiting_since_ms) = (0, it.waiting_since_ms.map(|_| now_ms()))
+            (it.test.longest_wait_ms, it.test.waiting_since_ms) =
+                (0, it.test.waiting_since_ms.map(|_| now_ms()))
         });
     }
 
@@ -232,8 +229,9 @@ impl Cluster {
             machine.running()?;
             Some(
                 machine
+                    .test
                     .longest_wait_ms
-                    .max(machine.waiting_since_ms.map_or(0, |it| now_ms() - it)),
+                    .max(machine.test.waiting_since_ms.map_or(0, |it| now_ms() - it)),
             )
         });
         let longest = waits.max().unwrap();
@@ -258,7 +256,7 @@ impl Cluster {
         wait(2_000).await;
         self.reset_waits();
         wait(20_000).await;
-        self.each(|it| assert_eq!(it.longest_wait_ms, 0));
+        self.each(|it| assert_eq!(it.test.longest_wait_ms, 0));
         self.reset_waits();
     }
 
@@ -280,5 +278,50 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         // The nodes and the world refer to each other.
         self.each(|it| it.process = None);
+    }
+}
+
+/// Tells the other machines about a node about once a second, and the node about them.
+async fn gossip(host: SimulatedHost, node: Log) {
+    let mut due_ms = 0;
+    loop {
+        let own = host.machine(|it| Member {
+            name: host.number.to_string(),
+            zone: it.test.letter.to_lowercase().to_string(),
+            role: node.shared.config.role,
+            standing: if it.test.is_leaving {
+                Standing::Leaving
+            } else {
+                Standing::Present
+            },
+            announcement: node.announcement(),
+        });
+        let is_due = now_ms() >= due_ms;
+        if is_due {
+            due_ms = now_ms() + random(400..1_400);
+        }
+        {
+            let World { machines, cuts, .. } = &mut *host.world.lock();
+            for (to, machine) in machines.iter_mut().enumerate() {
+                if to == host.number
+                    || is_due && !cuts.contains(&(Traffic::Gossip, host.number, to))
+                {
+                    machine
+                        .test
+                        .heard
+                        .insert(host.number, (now_ms(), own.clone()));
+                }
+            }
+        }
+        let judge = |(heard_ms, member): &(u64, Member)| Member {
+            standing: if now_ms() > heard_ms + 5_000 {
+                Standing::Absent
+            } else {
+                member.standing
+            },
+            ..member.clone()
+        };
+        node.set_members(host.machine(|it| it.test.heard.values().map(judge).collect()));
+        wait(190).await;
     }
 }

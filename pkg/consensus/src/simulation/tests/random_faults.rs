@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::thread;
 
 use super::cluster::{ALL_TRAFFIC, Cluster};
-use super::runtime::{now_ms, random, run, wait};
 use super::seeds;
+use crate::simulation::runtime::{now_ms, random, run, wait};
 
 fn pick<T: Copy>(items: &[T]) -> T {
     items[random(0..items.len() as u64) as usize]
@@ -33,7 +33,7 @@ async fn inject(cluster: &Cluster, may_restart: impl Fn(usize) -> bool) {
         7 => cluster.process(one, |it| it.period_ms = millis / 3),
         8 => some
             .iter()
-            .for_each(|it| cluster.machine(*it).disk_ms = millis / 2),
+            .for_each(|it| cluster.machine(*it).disk.flush_ms = millis / 2),
         9 => cluster.machine(one).volume.lock().is_broken = true,
         10 => cluster.world.lock().loss_percent = random(0..20),
         11 => cluster.start_all(),
@@ -45,7 +45,8 @@ async fn scenario() {
     let layout = pick(&["ab", "abC", "abc", "abcaB", "abcab", "aabbccA"]);
     let cluster = Cluster::new(layout);
     cluster.each(|it| {
-        (it.drift_percent, it.clock_lead_ms) = (random(0..20) as i32 - 10, random(0..60_000) as i64)
+        (it.test.drift_percent, it.test.clock_lead_ms) =
+            (random(0..20) as i32 - 10, random(0..60_000) as i64)
     });
     cluster.form().await;
     cluster.each(|it| it.volume.lock().is_full = true);
@@ -56,7 +57,7 @@ async fn scenario() {
     for _ in 0..15 {
         // The restart of a witness would be a second lost volume, after which only an operator can help.
         inject(&cluster, |it| {
-            !loses_volume || cluster.machine(it).letter.is_lowercase()
+            !loses_volume || cluster.machine(it).test.letter.is_lowercase()
         })
         .await;
         wait(random(0..pick(&[500, 4_000, 12_000]))).await;

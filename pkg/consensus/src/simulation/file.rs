@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::runtime::{change, kill, random, trace};
-use crate::LogFile;
+use crate::file::LogFile;
+use crate::simulation::runtime::{change, kill, random, trace};
 
 const SECTOR_BYTES: usize = 512;
 

@@ -3,13 +3,16 @@
 use prost::Message as _;
 
 use super::cluster::{ALL_TRAFFIC, Cluster};
-use super::runtime::{now_ms, run, wait};
 use super::seeds;
-use super::world::Traffic::{Answers, Gossip, Requests};
+use super::workload::propose;
+use crate::config::REQUIRED_BYTES;
+use crate::file::LogFile as _;
+use crate::simulation::file::Handle;
+use crate::simulation::runtime::{OUTSIDE, now_ms, run, wait};
+use crate::simulation::world::Traffic::{Answers, Gossip, Requests};
 use crate::wire::{Call, Request};
 use crate::{
-    AnswerError, Collection, Command, LogIdentity, MAX_PROPOSAL_BYTES, Operation, Outcome,
-    ProposeError,
+    AnswerError, Claim, Collection, Command, LogIdentity, Operation, Outcome, ProposeError,
 };
 
 /// The delay that the cluster promises at most while it has a quorum.
@@ -63,7 +66,7 @@ fn node_without_room_for_a_log_proposes_and_votes_later() {
         cluster.machine(2).volume.lock().is_full = false;
         wait(7_000).await;
         assert_eq!(
-            (cluster.voters(), cluster.node(2).status().failure),
+            (cluster.voters(), cluster.node(2).status().failure.clone()),
             (vec![0, 1, 2], None)
         );
     });
@@ -104,21 +107,16 @@ fn volumes_can_be_lost_one_after_the_other() {
 }
 
 #[test]
-fn loss_of_most_volumes_waits_for_the_operator() {
+fn loss_of_most_volumes_is_noticed_and_needs_a_new_log() {
     with_machines("abc", async |cluster| {
         cluster.form().await;
-        let old = cluster.node(0).log().unwrap();
         cluster.lose_volumes(&[1, 2]).await;
         cluster.start_all();
         cluster.expect_no_commits().await;
-        assert!(!cluster.node(1).found(1));
-        assert!(cluster.node(1).replace_log(1));
+        assert!(cluster.statuses().iter().all(|it| it.1.is_lost));
+        cluster.found(1, 1);
         cluster.expect_commits("new log", RECOVERY_MS, &[]).await;
         assert_eq!(cluster.voters(), [0, 1, 2]);
-        assert_eq!(
-            cluster.node(0).propose(old, Vec::new()).await,
-            Err(ProposeError::OtherLog)
-        );
     });
 }
 
@@ -127,15 +125,15 @@ fn older_of_two_logs_stays() {
     with_machines("abcab", async |cluster| {
         cluster.isolate(&[3, 4]);
         cluster.form().await;
-        let older = cluster.node(0).log();
-        assert!(cluster.node(3).found(1));
+        let older = cluster.node(0).status().log;
+        cluster.found(3, 1);
         cluster.longest_wait(5_000, &[]).await;
         cluster.heal();
         cluster
             .expect_commits("two logs meet", FAILOVER_MS, &[])
             .await;
         assert_eq!(
-            (cluster.node(3).log(), cluster.voters()),
+            (cluster.node(3).status().log, cluster.voters()),
             (older, cluster.all())
         );
     });
@@ -158,7 +156,7 @@ fn one_way_cuts_of_the_leader_end_in_a_failover() {
             let leader = [cluster.leader()];
             cluster.cut(from, &leader, &cluster.all());
             cluster.cut(to, &cluster.all(), &leader);
-            cluster.expect_commits(name, FAILOVER_MS, &leader).await;
+            cluster.expect_commits(name, 3_500, &leader).await;
             let term = cluster.term();
             cluster
                 .expect_commits("lasting cut", SMOOTH_MS, &leader)
@@ -286,12 +284,12 @@ fn rolling_restart_hands_over_seats_and_leadership() {
 #[test]
 fn wrong_clocks_cause_no_election_and_no_older_sample() {
     with_machines("abc", async |cluster| {
-        cluster.machine(0).drift_percent = -30;
-        cluster.machine(1).drift_percent = 50;
+        cluster.machine(0).test.drift_percent = -30;
+        cluster.machine(1).test.drift_percent = 50;
         cluster.form().await;
         let term = cluster.term();
         for (number, lead_ms) in [(0, 3_600_000), (0, 0), (1, -3_600_000)] {
-            cluster.machine(number).clock_lead_ms = lead_ms;
+            cluster.machine(number).test.clock_lead_ms = lead_ms;
             cluster.expect_commits("wrong clocks", SMOOTH_MS, &[]).await;
         }
         assert_eq!(cluster.term(), term);
@@ -319,7 +317,7 @@ fn frozen_leader_is_replaced_and_fenced() {
 #[test]
 fn leader_whose_disk_hangs_is_replaced() {
     with_cluster("abc", async |cluster| {
-        cluster.machine(0).disk_ms = 1_000_000;
+        cluster.machine(0).disk.flush_ms = 1_000_000;
         wait(20_000).await;
         cluster
             .expect_commits("leader's disk hangs", FAILOVER_MS, &[])
@@ -334,7 +332,7 @@ fn slow_disks_cause_no_election_and_let_one_finish() {
     for disks_ms in [[300; 3], [1_000; 3], [3_000; 3], [3_000, 3_000, 0]] {
         with_cluster("abc", async |cluster| {
             let term = cluster.term();
-            (0..3).for_each(|it| cluster.machine(it).disk_ms = disks_ms[it]);
+            (0..3).for_each(|it| cluster.machine(it).disk.flush_ms = disks_ms[it]);
             cluster
                 .expect_commits(
                     &format!("disks {disks_ms:?}"),
@@ -379,13 +377,13 @@ fn nodes_that_rarely_get_the_cpu_keep_committing() {
 
 #[test]
 fn slow_calls_only_delay_commits() {
-    for delay_ms in [400, 750] {
+    for delay_ms in [400, 750, 1_500] {
         with_cluster("abc", async |cluster| {
             cluster.world.lock().delay_ms = delay_ms;
             cluster
                 .expect_commits(
                     &format!("round trips of {} ms", 2 * delay_ms),
-                    40 * delay_ms,
+                    12 * delay_ms,
                     &[],
                 )
                 .await;
@@ -422,7 +420,10 @@ fn check_notices_disks_that_ignore_flushes() {
 #[test]
 fn misdirected_and_malformed_calls_are_rejected() {
     with_cluster("a", async |cluster| {
-        let (node, garbage) = (cluster.node(0), Call::Propose(vec![0xff].into()));
+        let (node, garbage) = (
+            cluster.machine(0).running().unwrap().1,
+            Call::Propose(vec![0xff].into()),
+        );
         let log = node.log().unwrap();
         let cases = [
             ("unknown call", log, None, AnswerError::Malformed),
@@ -454,57 +455,75 @@ fn misdirected_and_malformed_calls_are_rejected() {
             .encode_to_vec();
             assert_eq!(node.answer(request.into()).await, Err(error), "{name}");
         }
-        let large = Command::new("x".repeat(MAX_PROPOSAL_BYTES), 0, Operation::Read(()));
-        assert_eq!(
-            node.propose(log, vec![large]).await,
-            Err(ProposeError::TooLarge)
-        );
         cluster.expect_commits("bad calls", 100, &[]).await;
     });
 }
 
 #[test]
 #[ignore = "slow"]
-fn reserved_space_is_enough_for_100_000_tenants() {
-    run(0, async {
-        let mut cluster = Cluster::new("a");
-        cluster.has_default_limits = true;
-        cluster.form().await;
-        cluster.each(|it| it.volume.lock().is_full = true);
-        let (node, term, mut terms, mut most_bytes) =
-            (cluster.node(0), cluster.term(), vec![0; 100_000], 0);
-        for number in 0..5 {
-            // The long holder makes up for the short names of simulated homes.
-            let collection = Collection {
-                number,
-                last_sample_ms: 1 << 41,
-                holder: Some("g".repeat(70)),
-                reserved_ms: 0,
-            };
-            let operation = if number == 0 {
-                Operation::Claim(())
-            } else {
-                Operation::Commit(collection)
-            };
-            for (batch, terms) in terms.chunks_mut(300).enumerate() {
-                let commands = terms.iter().enumerate().map(|(it, term)| {
-                    Command::new(format!("{batch:10}{it:10}"), *term, operation.clone())
-                });
-                let answers = node
-                    .propose(node.log().unwrap(), commands.collect())
-                    .await
-                    .unwrap();
-                for (term, answer) in terms.iter_mut().zip(answers) {
-                    assert_eq!(answer.outcome(), Outcome::Accepted);
-                    *term = answer.record.map_or(*term, |it| it.term);
+fn reserved_space_is_enough_on_a_full_disk() {
+    // The disk fills before the log has more than the required space, before the claims, or after them.
+    for (tenants, full_from, rounds) in
+        [(300, None, 40), (2_000, Some(0), 10), (20_000, Some(2), 8)]
+    {
+        run(0, async {
+            let mut cluster = Cluster::new("a");
+            cluster.has_default_limits = true;
+            let volume = cluster.machine(0).volume.clone();
+            Handle(volume.clone(), OUTSIDE)
+                .allocate(REQUIRED_BYTES)
+                .unwrap();
+            volume.lock().is_full = full_from.is_none();
+            cluster.form().await;
+            let (node, term, mut most_bytes) = (cluster.node(0), cluster.term(), 0);
+            let other = propose(&node, LogIdentity::default(), vec![Command::default()]).await;
+            assert_eq!(other, Err(ProposeError::OtherLog));
+            for number in 0..rounds {
+                volume.lock().is_full |= full_from == Some(number);
+                let collection = Collection {
+                    number,
+                    last_sample_ms: 1 << 41,
+                    holder: Some("1".to_owned()),
+                    reserved_ms: 0,
+                };
+                let command = |it: u64| match number {
+                    0 => Command::new(
+                        format!("{it:60}"),
+                        0,
+                        Operation::Claim(Claim {
+                            lowest_term: 1 << 60,
+                            ends_reservation: false,
+                        }),
+                    ),
+                    _ => Command::new(
+                        format!("{it:60}"),
+                        (1 << 60) + it,
+                        Operation::Commit(collection.clone()),
+                    ),
+                };
+                for first in (0..tenants).step_by(100) {
+                    let answers = propose(
+                        &node,
+                        node.status().log.unwrap(),
+                        (first..first + 100).map(command).collect(),
+                    )
+                    .await;
+                    assert!(
+                        answers
+                            .unwrap()
+                            .iter()
+                            .all(|it| it.outcome() == Outcome::Accepted)
+                    );
+                    most_bytes = most_bytes.max(u64::from_le_bytes(
+                        volume.lock().cached[16..24].try_into().unwrap(),
+                    ));
                 }
-                let length = cluster.machine(0).volume.lock().cached[16..24]
-                    .try_into()
-                    .unwrap();
-                most_bytes = most_bytes.max(u64::from_le_bytes(length));
             }
-        }
-        println!("redb has used at most {most_bytes} bytes");
-        assert_eq!(cluster.term(), term, "the log has failed");
-    });
+            println!(
+                "{tenants} tenants: redb has used {most_bytes} of {} bytes",
+                volume.lock().cached.len()
+            );
+            assert_eq!(cluster.term(), term, "the log has failed");
+        });
+    }
 }

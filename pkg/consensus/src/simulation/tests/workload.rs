@@ -1,18 +1,19 @@
 //! Generators that claim tenants and confirm collections, and the check of everything that they were told.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use super::runtime::{now_ms, random, wait};
-use super::world::SimulatedHost;
-use crate::{Collection, Command, Node, Operation, Outcome, Record};
+use crate::simulation::runtime::{now_ms, random, wait};
+use crate::simulation::world::SimulatedHost;
+use crate::{
+    Answer, Claim, Collection, Command, Log, LogIdentity, Operation, Outcome, ProposeError, Record,
+};
 
 /// The tenant that generators delete at random.
 const DELETED: &str = "deleted";
 
 /// The accepted commands, by the nonce of the log and the tenant.
 #[derive(Default)]
-pub(super) struct History(BTreeMap<(u64, String), Accepted>);
+pub(crate) struct History(BTreeMap<(u64, String), Accepted>);
 
 #[derive(Default)]
 struct Accepted {
@@ -91,14 +92,16 @@ impl Tenant {
                 last.last_sample_ms = clock_ms.max(last.last_sample_ms + 1);
                 Operation::Commit(last.clone())
             }
-            None if name.starts_with("own") || random(0..4) == 0 => Operation::Claim(()),
+            None if name.starts_with("own") || random(0..4) == 0 => {
+                Operation::Claim(Claim::default())
+            }
             None => Operation::Read(()),
         }
     }
 }
 
 /// Proposes about once a second: for a tenant of its own, and for two that all generators take from each other.
-pub(super) async fn generate(host: Arc<SimulatedHost>, node: Arc<Node<SimulatedHost>>) {
+pub(super) async fn generate(host: SimulatedHost, node: Log) {
     let names = [
         format!("own-{}", host.number),
         "shared".to_owned(),
@@ -107,22 +110,26 @@ pub(super) async fn generate(host: Arc<SimulatedHost>, node: Arc<Node<SimulatedH
     let mut logs = BTreeMap::<u64, [Tenant; 3]>::new();
     loop {
         wait(random(200..1_200)).await;
-        host.machine(|it| *it.waiting_since_ms.get_or_insert(now_ms()));
-        let Some(log) = node.log() else { continue };
+        host.machine(|it| *it.test.waiting_since_ms.get_or_insert(now_ms()));
+        let Some(log) = node.status().log else {
+            continue;
+        };
         let tenants = logs.entry(log.nonce).or_default();
-        let clock_ms = 1_800_000_000_000 + now_ms() as i64 + host.machine(|it| it.clock_lead_ms);
+        let clock_ms =
+            1_800_000_000_000 + now_ms() as i64 + host.machine(|it| it.test.clock_lead_ms);
         let commands = names
             .iter()
             .zip(&mut *tenants)
             .map(|(name, it)| Command::new(name, it.term, it.next_operation(name, clock_ms)));
         let commands: Vec<_> = commands.collect();
-        let Ok(answers) = node.propose(log, commands.clone()).await else {
+        let Ok(answers) = propose(&node, log, commands.clone()).await else {
             continue;
         };
         host.machine(|it| {
-            it.longest_wait_ms = it
+            it.test.longest_wait_ms = it
+                .test
                 .longest_wait_ms
-                .max(now_ms() - it.waiting_since_ms.take().unwrap())
+                .max(now_ms() - it.test.waiting_since_ms.take().unwrap())
         });
         let history = &mut host.world.lock().history;
         for ((command, answer), tenant) in commands.into_iter().zip(answers).zip(tenants) {
@@ -141,7 +148,7 @@ pub(super) async fn generate(host: Arc<SimulatedHost>, node: Arc<Node<SimulatedH
                 term: record.term,
                 home: None,
             };
-            if operation == Some(Operation::Claim(())) {
+            if operation == Some(Operation::Claim(Claim::default())) {
                 tenant.home = Some(Collection {
                     last_sample_ms: record.last_sample_ms,
                     ..Collection::default()
@@ -152,4 +159,23 @@ pub(super) async fn generate(host: Arc<SimulatedHost>, node: Arc<Node<SimulatedH
             }
         }
     }
+}
+
+/// Submits commands and waits for their answers. No other task may use the node meanwhile.
+pub(super) async fn propose(
+    node: &Log,
+    log: LogIdentity,
+    commands: Vec<Command>,
+) -> Result<Vec<Answer>, ProposeError> {
+    let tickets: Vec<_> = commands
+        .into_iter()
+        .map(|it| node.submit(log.number(), it))
+        .collect();
+    let mut answers = Vec::new();
+    while answers.len() < tickets.len() {
+        node.answered().await;
+        answers.extend(node.take_answers());
+    }
+    assert!(answers.iter().map(|it| it.0).eq(tickets));
+    answers.into_iter().map(|it| it.1).collect()
 }
