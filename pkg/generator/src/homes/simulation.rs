@@ -1,6 +1,6 @@
 //! A deterministic simulation of homes in virtual time.
 //!
-//! Generators are the production code. The network, gossip, distributors, the destination and the scraper are models.
+//! Generators and the log are the production code. The network, gossip, distributors, the destination and the scraper are models.
 //! A seed selects what the operator does and what fails. `SPANMILL_SIMULATION_SEEDS=FIRST..END` selects the seeds.
 
 mod changes;
@@ -9,24 +9,28 @@ mod cpu;
 mod crashes;
 mod destination;
 mod faults;
+mod log_faults;
 mod memory;
 mod network;
 mod node;
 mod quiet;
 mod releases;
+mod replicas;
 mod restarts;
 mod scale;
 mod scenario;
 mod scraper;
 mod topic;
+mod trace;
 
 use std::ops::Range;
+use std::panic::{RefUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use placement::{Member, MemberState, Role};
 
 use self::cluster::{Cluster, GENERATORS, Options};
-use self::scenario::{Scenario, run, run_with_topic, simulate};
+use self::scenario::{Outcome, Scenario, run, run_with_topic, simulate};
 use crate::{Generator, TenantDeletionError};
 
 /// The seeds of `make test`. They include each scenario, and clusters in one, two and three zones.
@@ -34,10 +38,21 @@ const SEEDS: Range<u64> = 0..90;
 /// The seeds of which one must show a planted bug.
 const BUG_SEEDS: Range<u64> = 0..1_000;
 
-/// Seeds with rare situations: series go stale on a home that is cut off; the answer with a final state is slow; two
-/// of three voters are stopped; one of two voters gets no answers, and proposes rosters at the same times as the other;
-/// a minority stays broken for 15 minutes; a former home with a spill file has other increments at each claim.
-const RARE_SEEDS: [u64; 6] = [2076, 2392, 722_423_680, 660_868_713, 155, 1_010_846_769];
+/// Seeds with rare situations of the old voting. The first six: series go stale on a home that is cut off; the answer
+/// with a final state is slow; two of three voters are stopped; one of two voters gets no answers, and proposes rosters
+/// at the same times as the other; a minority stays broken for 15 minutes; a former home with a spill file has other
+/// increments at each claim. The tests that use the others describe them.
+const RARE_ON_OLD_VOTING: [u64; 9] = [
+    2076,
+    2392,
+    722_423_680,
+    660_868_713,
+    155,
+    1_010_846_769,
+    945_323_397,
+    700_765,
+    62_177_974,
+];
 
 /// A planted bug, by which the simulation is tested itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +62,9 @@ enum Bug {
     /// A generator that is cut off takes itself for the whole cluster.
     IgnoresTheQuorum,
     /// A new home continues the newest copy that it finds, although a later one was written.
-    IgnoresMarks,
+    IgnoresCommits,
+    /// A new home continues a state from before a deletion.
+    IgnoresDeletions,
     /// A replaced home does not hear what its successor has continued.
     ForgetsTheAncestry,
     /// A generator that is short of CPU begins all work that is due.
@@ -60,7 +77,7 @@ enum Bug {
     StartsWithoutTheState,
     /// The state lacks the time of the last sample.
     ForgetsTheLastSampleTime,
-    /// Marks lack that time, so a new home has only that in the body, which is old for an unchanged tenant.
+    /// Commits and copies lack that time, so a new home has only that in the body, which is old for an unchanged tenant.
     TrustsTheTimeInTheBody,
     /// A helper takes a call without an answer for one that has not arrived.
     RepeatsIncrementsInDoubt,
@@ -68,11 +85,11 @@ enum Bug {
     ForgetsRecentPushes,
     /// A tenant moves while its samples wait for the destination.
     MovesBeforeDelivery,
-    /// Voters do not wait for a paused home that has a backlog.
+    /// Candidates do not wait for a paused home that has a backlog.
     IgnoresReservations,
     /// Increments are confirmed by a generator that is not the home.
     ConfirmsRejectedIncrements,
-    /// After a restart, a voter does not know which generator has the state of a tenant.
+    /// A candidate does not know which generator has the state of a tenant.
     DoesNotWaitAfterARestart,
     /// A helper applies the tenant's limit to its own label sets.
     HelperAppliesTheLimit,
@@ -86,7 +103,7 @@ enum Bug {
     CommitsBeforeTheCopy,
     /// The state lacks the positions in Kafka.
     ForgetsPositions,
-    /// A crash loses the bounds for sample times.
+    /// A crash loses the old voting's bounds for sample times.
     ForgetsSampleBounds,
 }
 
@@ -95,7 +112,7 @@ impl Bug {
     fn scenario(self) -> Option<Scenario> {
         match self {
             Self::KeepsItsChoiceOfHome => Some(Scenario::Imbalance),
-            Self::IgnoresMarks => Some(Scenario::Chaos),
+            Self::IgnoresCommits => Some(Scenario::Chaos),
             Self::IgnoresZones => Some(Scenario::ZoneFailure),
             Self::HidesItsLackOfAQuorum => Some(Scenario::BrokenMinority),
             _ => None,
@@ -130,42 +147,67 @@ fn seeds() -> Range<u64> {
     fixtures::simulation_seeds(SEEDS).unwrap()
 }
 
+/// Returns the seeds whose runs fail, and prints their events.
+fn failures(
+    seeds: impl Iterator<Item = u64>,
+    run: impl Fn(u64) -> Outcome + RefUnwindSafe,
+) -> Vec<u64> {
+    let failed = seeds.filter(|seed| {
+        let Ok(outcome) = catch_unwind(|| run(*seed)) else {
+            println!("seed {seed}: a panic");
+            return true;
+        };
+        if let zeros @ 1.. = outcome.missing_zeros {
+            println!("in seed {seed}, {zeros} counters restart without a zero sample");
+        }
+        let first = outcome.violations.first();
+        first
+            .inspect(|first| println!("seed {seed}: {first}\n  {}", outcome.log.join("\n  ")))
+            .is_some()
+    });
+    failed.collect()
+}
+
+/// Runs a scenario with some seeds, and returns those that fail.
+fn failed_seeds(scenario: Scenario, step: usize) -> Vec<u64> {
+    failures(seeds().step_by(step), |seed| {
+        simulate(scenario, seed, None, false)
+    })
+}
+
+/// Returns whether a planted bug shows its symptom with one of these seeds.
+fn shows(scenario: Scenario, seeds: impl Iterator<Item = u64>, bug: Bug, symptom: &str) -> bool {
+    let mut violations =
+        seeds.flat_map(|seed| simulate(scenario, seed, Some(bug), false).violations);
+    violations.any(|violation| violation.contains(symptom))
+}
+
 #[test]
 fn every_tenant_has_one_writer_whatever_happens() {
-    let failed = seeds().chain(RARE_SEEDS).filter_map(|seed| {
-        let outcome = run(seed, None);
-        if outcome.missing_zeros > 0 {
-            println!(
-                "in seed {seed}, {} counters restart without a zero sample",
-                outcome.missing_zeros
-            );
-        }
-        let first = outcome.violations.first()?;
-        println!("seed {seed}: {first}\n  {}", outcome.log.join("\n  "));
-        Some(seed)
-    });
-    assert_eq!(failed.collect::<Vec<_>>(), [0_u64; 0]);
+    assert_eq!(failures(seeds(), |seed| run(seed, None)), [0_u64; 0]);
+}
+
+#[test]
+fn every_tenant_has_one_writer_in_rare_situations() {
+    let seeds = RARE_ON_OLD_VOTING.into_iter().take(6);
+    assert_eq!(failures(seeds, |seed| run(seed, None)), [0_u64; 0]);
 }
 
 #[test]
 fn each_record_from_kafka_counts_once_whatever_happens() {
-    let failed = seeds().filter_map(|seed| {
-        let outcome = run_with_topic(Scenario::of(seed), seed, None);
-        let first = outcome.violations.first()?;
-        println!("seed {seed}: {first}\n  {}", outcome.log.join("\n  "));
-        Some(seed)
-    });
-    assert_eq!(failed.collect::<Vec<_>>(), [0_u64; 0]);
+    let run = |seed| run_with_topic(Scenario::of(seed), seed, None);
+    assert_eq!(failures(seeds(), run), [0_u64; 0]);
 }
 
 #[test]
 #[ignore = "slow"]
 fn backlog_fills_its_gap_after_most_generators_crash() {
     // In the last of these, all readers crash too, and the only state is on a home without a vote.
-    for seed in seeds().step_by(20).chain([945_323_397]) {
-        let outcome = run_with_topic(Scenario::Blackout, seed, None);
-        assert!(outcome.violations.is_empty(), "seed {seed}: {outcome:#?}");
-    }
+    let seeds = seeds().step_by(20).chain([945_323_397]);
+    assert_eq!(
+        failures(seeds, |seed| run_with_topic(Scenario::Blackout, seed, None)),
+        [0_u64; 0]
+    );
     let bug = Some(Bug::ForgetsSampleBounds);
     let mut violations =
         (0..5).flat_map(|seed| run_with_topic(Scenario::Blackout, seed, bug).violations);
@@ -177,37 +219,79 @@ fn home_that_stops_hands_its_samples_over_whatever_happens_to_the_voters() {
     // In the first of these, the home loses its quorum for a moment, to a voter that has not answered yet. In the other,
     // the answer to an invitation arrives after a second generator has taken the tenant.
     let rare = [700_765, 62_177_974];
-    let failed = seeds().step_by(3).chain(rare).filter(|seed| {
-        let outcome = simulate(Scenario::RestartsInAnOutage, *seed, None, false);
-        let first = outcome.violations.first();
-        first
-            .inspect(|first| println!("seed {seed}: {first}\n  {}", outcome.log.join("\n  ")))
-            .is_some()
-    });
-    assert_eq!(failed.collect::<Vec<_>>(), [0_u64; 0]);
-    let bug = Some(Bug::MovesBeforeDelivery);
-    let mut violations =
-        (0..5).flat_map(|seed| simulate(Scenario::RestartsInAnOutage, seed, bug, false).violations);
-    assert!(violations.any(|violation| violation.contains("stay in the spool")));
+    let scenario = Scenario::RestartsInAnOutage;
+    let run = |seed| simulate(scenario, seed, None, false);
+    assert_eq!(failures(seeds().step_by(3).chain(rare), run), [0_u64; 0]);
+    assert!(shows(
+        scenario,
+        0..5,
+        Bug::MovesBeforeDelivery,
+        "stay in the spool"
+    ));
 }
 
 #[test]
 fn home_that_fails_during_its_stop_loses_its_tenant_whatever_happens() {
-    for seed in seeds().step_by(11) {
-        let outcome = simulate(Scenario::FailedStop, seed, None, false);
-        assert!(outcome.violations.is_empty(), "seed {seed}: {outcome:#?}");
-    }
+    assert_eq!(failed_seeds(Scenario::FailedStop, 11), [0_u64; 0]);
 }
 
-/// Runs a scenario with some seeds, and returns those that fail.
-fn failed_seeds(scenario: Scenario, step: usize) -> Vec<u64> {
-    let failed = seeds().step_by(step).filter_map(|seed| {
-        let outcome = simulate(scenario, seed, None, false);
-        let first = outcome.violations.first()?;
-        println!("seed {seed}: {first}\n  {}", outcome.log.join("\n  "));
-        Some(seed)
-    });
-    failed.collect()
+#[test]
+fn counters_continue_after_a_crash_of_most_voters_whatever_happens() {
+    assert_eq!(failed_seeds(Scenario::PowerFailure, 17), [0_u64; 0]);
+}
+
+#[test]
+fn volumes_can_be_lost_one_after_the_other_whatever_happens() {
+    assert_eq!(failed_seeds(Scenario::LostVolumes, 17), [0_u64; 0]);
+}
+
+#[test]
+fn loss_of_the_log_costs_only_a_reset_whatever_happens() {
+    assert_eq!(failed_seeds(Scenario::LostLog, 13), [0_u64; 0]);
+}
+
+#[test]
+fn samples_wait_only_while_most_disks_fail_whatever_happens() {
+    assert_eq!(failed_seeds(Scenario::BadDisks, 17), [0_u64; 0]);
+}
+
+#[test]
+fn half_of_the_generators_continue_with_a_new_witness_whatever_happens() {
+    assert_eq!(failed_seeds(Scenario::LostWitness, 17), [0_u64; 0]);
+}
+
+#[test]
+fn switch_survives_the_failure_of_a_generator_whatever_happens() {
+    assert_eq!(failed_seeds(Scenario::FailedSwitch, 9), [0_u64; 0]);
+}
+
+#[test]
+fn no_state_returns_after_a_deletion_whatever_happens() {
+    assert_eq!(failed_seeds(Scenario::Deletion, 17), [0_u64; 0]);
+    assert!(shows(
+        Scenario::Deletion,
+        0..20,
+        Bug::IgnoresDeletions,
+        "twice"
+    ));
+}
+
+#[test]
+fn counts_wait_until_most_generators_have_room_for_a_log() {
+    let directory = data_directory();
+    let mut cluster = Cluster::new(3, Options::default(), directory.path());
+    (1..3).for_each(|number| cluster.nodes[number].disk.is_full = true);
+    (0..4).for_each(|number| cluster.start(number));
+    cluster.wait(1_500);
+    cluster.start_sending();
+    cluster.wait(10_000);
+    assert_eq!(cluster.destination.spans(), 0);
+    cluster.nodes[2].disk.is_full = false;
+    cluster.is_sending = false;
+    cluster.wait(12_000);
+    let sent: u64 = cluster.sent.values().sum();
+    assert!(sent > 0);
+    assert_eq!(cluster.destination.spans(), sent);
 }
 
 #[test]
@@ -218,9 +302,12 @@ fn without_a_crash_nothing_resets_whatever_happens() {
 #[test]
 fn paused_home_delivers_its_backlog_in_order_whatever_happens() {
     assert_eq!(failed_seeds(Scenario::PauseInAnOutage, 19), [0_u64; 0]);
-    let (scenario, bug) = (Scenario::PauseInAnOutage, Some(Bug::IgnoresReservations));
-    let mut violations = (10..20).flat_map(|seed| simulate(scenario, seed, bug, false).violations);
-    assert!(violations.any(|violation| violation.contains("out of order")));
+    assert!(shows(
+        Scenario::PauseInAnOutage,
+        10..20,
+        Bug::IgnoresReservations,
+        "out of order"
+    ));
 }
 
 #[test]
@@ -236,10 +323,12 @@ fn crash_of_a_home_waits_for_its_paused_copy_whatever_happens() {
 #[test]
 fn unchanged_state_is_not_copied_and_continues_whatever_happens() {
     assert_eq!(failed_seeds(Scenario::Quiet, 7), [0_u64; 0]);
-    let bug = Some(Bug::TrustsTheTimeInTheBody);
-    let mut violations =
-        (0..10).flat_map(|seed| simulate(Scenario::Quiet, 4 * seed, bug, false).violations);
-    assert!(violations.any(|violation| violation.contains("out of order")));
+    assert!(shows(
+        Scenario::Quiet,
+        (0..40).step_by(4),
+        Bug::TrustsTheTimeInTheBody,
+        "out of order"
+    ));
 }
 
 #[test]
@@ -248,7 +337,7 @@ fn replaced_generators_leave_no_trace_whatever_happens() {
 }
 
 #[test]
-fn generator_without_a_seat_gets_no_requests_about_the_tenants_of_others() {
+fn only_homes_and_holders_of_copies_get_requests_about_tenants() {
     let options = Options {
         pin: "node-1",
         ..Options::default()
@@ -264,16 +353,7 @@ fn generator_without_a_seat_gets_no_requests_about_the_tenants_of_others() {
     let has_work = |number: &usize| {
         let homes = cluster.nodes[*number].accepting().unwrap();
         let entries = homes.entries().into_iter();
-        homes
-            .state
-            .voter
-            .view()
-            .roster
-            .as_ref()
-            .unwrap()
-            .current
-            .voters
-            .contains_key(&format!("node-{number}"))
+        *number == 1
             || entries
                 .map(|(_, entry)| entry.lock().machine.copy_bytes())
                 .sum::<usize>()
@@ -338,7 +418,7 @@ fn planted_bugs_are_found() {
         (Bug::StartsWithoutTheState, "reset", 11),
         (Bug::ForgetsTheLastSampleTime, "out of order", 160),
         (Bug::RepeatsIncrementsInDoubt, "twice", 1),
-        (Bug::IgnoresMarks, "falls", 927),
+        (Bug::IgnoresCommits, "falls", 927),
         (Bug::ForgetsTheAncestry, "lost", 5),
         (Bug::IgnoresZones, "reset", 79),
         (Bug::HidesItsLackOfAQuorum, "while the faults last", 36),

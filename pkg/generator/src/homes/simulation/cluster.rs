@@ -5,6 +5,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use consensus::Record;
+use consensus::simulation::{Disk, Simulation};
 use model::{Push, TenantId, next_collection_ms};
 use placement::{MemberState, Shard, ShardSettings};
 use prost::Message as _;
@@ -12,13 +14,14 @@ use proto::otlp::collector::ExportTraceServiceRequest;
 use proto::otlp::trace::{ResourceSpans, ScopeSpans, Span};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Bug;
 use super::cpu::Cpu;
 use super::destination::{Destination, Spool};
 use super::network::{InFlight, Traffic};
 use super::node::{COLLECTION_INTERVAL_MS, DEAD_MS, Node};
+use super::replicas::Protocol;
 use super::scraper::Scraper;
 use super::topic::Topic;
+use super::{Bug, trace};
 use crate::homes::HomeMetrics;
 use crate::tenant_settings::limits;
 
@@ -35,6 +38,7 @@ pub(super) const NODES: usize = 11;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Options {
     pub(super) bug: Option<Bug>,
+    pub(super) protocol: Protocol,
     /// The limit on the series of a tenant, without overflow series; 0 for none.
     pub(super) series_limit: u64,
     pub(super) has_scraper: bool,
@@ -51,6 +55,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             bug: None,
+            protocol: Protocol::selected().unwrap_or(Protocol::Log),
             series_limit: 0,
             has_scraper: false,
             has_topic: false,
@@ -75,6 +80,15 @@ pub(super) struct Cluster {
     begin: Instant,
     pub(super) now_ms: u64,
     pub(super) nodes: Vec<Node>,
+    /// The replicas of the log, and the cuts that they had in the last step.
+    pub(super) replicas: Simulation,
+    pub(super) replica_cuts: Vec<(Traffic, usize, usize)>,
+    /// The record of each tenant after its last claim in the log.
+    pub(super) claims: BTreeMap<TenantId, Record>,
+    pub(super) has_lost_a_state: bool,
+    /// The time from which an operator asks for the switch to the log.
+    pub(super) switch_ms: u64,
+    pub(super) forgotten: BTreeMap<String, u64>,
     /// The CPUs of the generators whose work takes time.
     pub(super) cpus: BTreeMap<usize, Cpu>,
     pub(super) calls: Vec<InFlight>,
@@ -110,13 +124,16 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn new(seed: u64, options: Options, directory: &Path) -> Self {
+        trace::start();
         let nodes = (0..NODES).map(|number: usize| Node {
             number,
+            id: format!("node-{number}"),
             skew_ms: xxh3_64_with_seed(&[number as u8], seed) % 2_500,
             directory: directory.join(number.to_string()),
             process: None,
             is_frozen: false,
-            disk_ms: 0,
+            disk: Disk::default(),
+            replica_faults: None,
             other_load: 0.0,
             spool: Spool::new(options.bug == Some(Bug::MovesBeforeDelivery)),
             metrics: HomeMetrics::default(),
@@ -129,6 +146,19 @@ impl Cluster {
             begin: Instant::now(),
             now_ms: 0,
             nodes: nodes.collect(),
+            // The real store is slower than its model.
+            replicas: match seed % 7 {
+                3 => Simulation::with_redb(seed),
+                _ => Simulation::new(seed),
+            },
+            replica_cuts: Vec::new(),
+            claims: BTreeMap::new(),
+            has_lost_a_state: false,
+            switch_ms: match options.protocol {
+                Protocol::Switch => 4_000 + xxh3_64_with_seed(b"switch", seed) % 25_000,
+                Protocol::Log | Protocol::OldVoting => u64::MAX,
+            },
+            forgotten: BTreeMap::new(),
             cpus: BTreeMap::new(),
             calls: Vec::new(),
             cuts: BTreeSet::new(),
@@ -177,7 +207,8 @@ impl Cluster {
     pub(super) fn start(&mut self, number: usize) {
         self.note("start of", number);
         let (now_ms, now) = (self.now_ms, self.now());
-        self.nodes[number].start(now_ms, now, self.options);
+        let log = self.start_replica(number);
+        self.nodes[number].start(now_ms, now, self.options, log);
         // As in production, it becomes ready only when it has heard of the others.
         self.gossip(100);
     }
@@ -229,6 +260,7 @@ impl Cluster {
                     .iter()
                     .for_each(|it| it.clock.set(node.wall_ms(self.now_ms) * 1_000_000));
             }
+            self.advance_replicas();
             if self.now_ms.is_multiple_of(TICK_MS) {
                 self.gossip(60);
                 (0..self.nodes.len()).for_each(|number| self.tick(number));
@@ -261,6 +293,7 @@ impl Cluster {
             }
             let sender = self.nodes[from].process.as_ref().unwrap();
             let (member, mut report) = (sender.member.clone(), sender.report.clone());
+            let announcement = sender.voter.announcement();
             if self.options.bug == Some(Bug::KeepsItsChoiceOfHome) {
                 report.tenants.iter_mut().for_each(|it| it.home = None);
             }
@@ -275,11 +308,13 @@ impl Cluster {
                     .iter()
                     .any(|via| tells(from, *via) && tells(*via, to));
             let process = self.nodes[to].process.as_mut().unwrap();
-            process.hear(from, (member, report), self.now_ms, is_alive);
+            process.hear(from, (member, report, announcement), self.now_ms, is_alive);
         }
     }
 
     fn tick(&mut self, number: usize) {
+        trace::enter(self.now_ms, Some(number));
+        self.trace_view(number);
         if self.cpus.contains_key(&number) {
             return self.run_loops(number);
         }
@@ -292,8 +327,11 @@ impl Cluster {
         let Some(process) = node.process.as_mut().filter(|_| !node.is_frozen) else {
             return;
         };
-        let observation = process.observe(now_ms, self.options.bug);
+        let mut observation = process.observe(now_ms, self.options.bug);
+        observation.forgotten.extend(self.forgotten.clone());
+        observation.is_switch_requested = now_ms >= self.switch_ms;
         let Some(homes) = process.homes.clone() else {
+            assert!(process.voter.tick(&observation, now).is_empty());
             return;
         };
         if now_ms.is_multiple_of(1_000) {
@@ -316,7 +354,7 @@ impl Cluster {
             crate::Generator::with_homes(homes.clone()).advance_stream_clocks(now);
         }
         let heartbeats = process.voter.tick(&observation, now);
-        if (now_ms / TICK_MS).is_multiple_of(1 + node.disk_ms / TICK_MS) {
+        if (now_ms / TICK_MS).is_multiple_of(1 + node.disk.flush_ms / TICK_MS) {
             process.voter.flush();
         }
         homes.tick(&mut Default::default(), process.placement.clone(), now);
@@ -337,6 +375,7 @@ impl Cluster {
                     && (closed_ms > 3_000 || homes.is_settled(now)) =>
             {
                 homes.save(now);
+                tracing::info!("the process ends");
                 return self.remove(number);
             }
             _ => {}

@@ -33,6 +33,8 @@ pub(super) struct Cpu {
     /// `None` for no limit.
     cores: Option<f64>,
     used_us: u64,
+    /// The number of calls of its replica that are in `used_us`.
+    log_calls: u64,
     /// The number of spill files that it created while it was throttled.
     throttled_files: u64,
     /// The time at which the queue is empty.
@@ -65,6 +67,20 @@ impl Cluster {
     pub(super) fn work(&mut self, number: usize, work_us: impl FnOnce() -> u64) -> u64 {
         let cpu = self.cpus.get_mut(&number);
         cpu.map_or(self.now_ms, |cpu| cpu.enqueue(work_us(), self.now_ms))
+    }
+
+    /// Lets a generator pay for the new calls of its replica.
+    pub(super) fn charge_replica(&mut self, number: usize) {
+        if let Some(cpu) = self.cpus.get_mut(&number) {
+            let calls = self.replicas.calls(&self.nodes[number].id);
+            let new_calls = calls - std::mem::replace(&mut cpu.log_calls, calls);
+            cpu.enqueue(CALL_US * new_calls, self.now_ms);
+        }
+    }
+
+    /// Lets a generator pay for a command to the log.
+    pub(super) fn charge_command(&mut self, number: usize) {
+        self.work(number, || REQUEST_US);
     }
 
     /// Returns how long new work of a node has to wait.

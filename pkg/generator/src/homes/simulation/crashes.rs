@@ -116,6 +116,9 @@ impl Outage {
             self.cluster.note("crash of", *number);
             self.cluster.nodes[*number].process.take().unwrap();
         }
+        for tenant in self.cluster.tenants.clone() {
+            self.cluster.note_lost_state(&tenant);
+        }
         self.cluster.may_lose += INTERVAL_SPANS;
     }
 
@@ -157,6 +160,10 @@ impl Outage {
             (counted + cluster.may_lose < sent, "too many spans are lost"),
             (billed < counted, "the invoice lacks spans"),
             (!files.is_empty(), "spill files stay"),
+            (
+                cluster.destination.resets() > 0 && !cluster.may_have_lost_a_state(),
+                "counters are reset",
+            ),
         ] {
             let log = &cluster.log;
             violations.extend(is_violated.then(|| {

@@ -40,6 +40,8 @@ pub(super) struct Destination {
     /// When each tenant's last sample arrived, and the longest time between two.
     arrived_ms: BTreeMap<TenantId, u64>,
     longest_gap_ms: u64,
+    /// The last timestamp of tenants that were deleted.
+    deleted_ms: i64,
     pub(super) violations: Vec<String>,
 }
 
@@ -115,13 +117,25 @@ impl Destination {
         }
     }
 
+    /// Drops all samples, also those up to this timestamp that arrive later.
+    pub(super) fn forget_until(&mut self, timestamp_ms: i64) {
+        self.series.clear();
+        self.deleted_ms = timestamp_ms;
+    }
+
     /// Receives all samples of a spool.
     pub(super) fn receive(&mut self, spool: &Spool, writer: usize, now_ms: u64) {
         for sample in spool.samples.lock().drain(..) {
+            if sample.point.timestamp_ms <= self.deleted_ms {
+                continue;
+            }
             let before_ms = self
                 .arrived_ms
                 .insert(sample.tenant.clone(), now_ms)
                 .unwrap_or(now_ms);
+            if before_ms < now_ms {
+                tracing::debug!(writer, gap_ms = now_ms - before_ms, "{sample:?}");
+            }
             self.longest_gap_ms = self.longest_gap_ms.max(now_ms - before_ms);
             let series = self
                 .series

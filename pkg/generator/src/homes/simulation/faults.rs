@@ -4,12 +4,13 @@ use super::Bug;
 use super::cluster::{Cluster, DISTRIBUTORS, GENERATORS, NODES, TICK_MS};
 use super::network::Traffic::{self, Answers, Gossip, Requests};
 use super::node::COLLECTION_INTERVAL_MS;
+use super::replicas::Protocol;
 use super::restarts::DELIVERY_MS;
 
 const ALL: &[Traffic] = &[Gossip, Requests, Answers];
 
 /// The network faults of a node: the traffic from it and to it that is dropped.
-const CUTS: [(&str, &[Traffic], &[Traffic]); 10] = [
+pub(super) const CUTS: [(&str, &[Traffic], &[Traffic]); 10] = [
     ("partition of", ALL, ALL),
     ("nothing from", ALL, &[]),
     ("nothing to", &[], ALL),
@@ -58,7 +59,7 @@ impl Cluster {
                 }
                 (Some(process), 0 | 1) if process.leaving_ms.is_none() => self.begin_stop(number),
                 (Some(_), 2) => {
-                    node.disk_ms = disk_ms;
+                    node.disk.flush_ms = disk_ms;
                     self.note("slow disk of", number);
                 }
                 (Some(_), _) => {
@@ -76,7 +77,9 @@ impl Cluster {
             self.heal(&before);
             self.wait(500);
         }
-        self.nodes.iter_mut().for_each(|node| node.disk_ms = 0);
+        self.nodes
+            .iter_mut()
+            .for_each(|node| node.disk.flush_ms = 0);
     }
 
     /// Pauses a home with a backlog and any other generators, for up to a minute. One without a tenant may restart.
@@ -242,8 +245,8 @@ impl Cluster {
         let before = self.running();
         self.destination.allows_late_samples = false;
         self.wait_between(20_000..22_000);
-        // Without its bounds, a cluster must still write in order.
-        let loses_bounds = self.random(0..5) == 0;
+        // Without its bounds, the old voting must still write in order.
+        let loses_bounds = self.random(0..5) == 0 && self.options.protocol != Protocol::Log;
         for _ in 0..2 {
             let (mut generators, survivor) = (self.started(), self.pick(&before));
             generators.retain(|number| *number != survivor);
@@ -303,7 +306,7 @@ impl Cluster {
     }
 
     /// Checks that the spans of distributor 0 reach the destination for some time.
-    fn demand_progress(&mut self, duration_ms: u64) {
+    pub(super) fn demand_progress(&mut self, duration_ms: u64) {
         self.entries = vec![0];
         let before = self.destination.spans();
         self.wait(duration_ms);
@@ -351,9 +354,12 @@ impl Cluster {
             self.may_lose = self.may_lose.saturating_add(spans);
             self.may_lose_unnoticed += spans;
         }
+        for tenant in self.tenants.clone() {
+            self.note_lost_state(&tenant);
+        }
     }
 
-    fn cut(
+    pub(super) fn cut(
         &mut self,
         number: usize,
         (name, from, to): (&str, &[Traffic], &[Traffic]),
@@ -378,6 +384,7 @@ impl Cluster {
     pub(super) fn heal(&mut self, nodes: &[usize]) {
         if !self.cuts.is_empty() || self.nodes.iter().any(|node| node.is_frozen) {
             self.log.push(format!("{} ms: all faults end", self.now_ms));
+            tracing::info!("=== all faults end");
         }
         self.cuts.clear();
         self.nodes

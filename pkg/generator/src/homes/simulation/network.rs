@@ -11,9 +11,8 @@ use proto::cluster::home_request::Kind;
 use proto::cluster::{HomeAnswer, HomeAnswers, HomeOutcome, HomeRequests, TenantState};
 use registry::{Limits, Registry, Snapshot, SnapshotHeader};
 
-use super::Bug;
 use super::cluster::Cluster;
-use super::cpu;
+use super::{Bug, cpu, trace};
 use crate::homes::{Call, Homes};
 
 /// The kinds of traffic that can fail separately.
@@ -154,6 +153,7 @@ impl Cluster {
         let Some(caller) = caller.filter(|process| process.member.incarnation == from.1) else {
             return;
         };
+        trace::enter(self.now_ms, Some(from.0));
         let mut failure = Failure {
             reason: String::new(),
             is_refused,
@@ -197,13 +197,14 @@ impl Cluster {
         if returns || is_open && self.random(0..10) > 0 {
             call.ends_ms = self.now_ms + self.random(0..60);
         }
+        trace::enter(self.now_ms, Some(call.to));
         let node = &self.nodes[call.to];
         let process = node.running();
         match (process, &mut call.exchange) {
             _ if !arrives => {}
             (None, _) => call.is_refused = returns,
             (Some(process), Exchange::Heartbeat(both)) => {
-                call.ends_ms += node.disk_ms * u64::from(both.0.has_motion());
+                call.ends_ms += node.disk.flush_ms * u64::from(both.0.has_motion());
                 let answer = process.voter.answer(both.0.clone(), self.now());
                 both.1 = returns.then_some(answer);
             }
@@ -235,6 +236,23 @@ impl Cluster {
             .collect();
         let response = homes.answer(message.encode_to_vec().into(), self.now());
         let mut response = HomeAnswers::decode(&*response.unwrap().concat()).unwrap();
+        for (request, answer) in message.requests.iter().zip(&response.answers) {
+            tracing::trace!(
+                "{} from {} for {}: {:?}",
+                format!("{:?}", request.kind)
+                    .split('(')
+                    .nth(1)
+                    .unwrap_or_default(),
+                message.sender,
+                request.tenant,
+                (
+                    answer.outcome(),
+                    answer.term,
+                    &answer.home,
+                    answer.state.as_ref().map(|it| it.version)
+                )
+            );
+        }
         for (answer, is_faked) in response.answers.iter_mut().zip(faked) {
             if is_faked {
                 answer.set_outcome(HomeOutcome::Accepted);
@@ -250,7 +268,6 @@ impl Cluster {
         answer.takes_patches &= self.options.bug.is_none();
         match self.options.bug {
             Some(Bug::StartsWithoutTheState) => answer.state = None,
-            Some(Bug::ForgetsTheLastSampleTime | Bug::IgnoresMarks) => answer.mark = None,
             Some(Bug::ForgetsTheAncestry) if !answer.ancestry.is_empty() => answer.memory = 0,
             _ => {}
         }
@@ -270,11 +287,7 @@ impl Cluster {
                 true
             }
             (Some(Bug::ConfirmsRejectedIncrements), Kind::Increments(_)) => true,
-            (Some(Bug::IgnoresReservations), Kind::Copy(state) | Kind::Mark(state)) => {
-                state.reserved_ms = 0;
-                false
-            }
-            (Some(Bug::TrustsTheTimeInTheBody), Kind::Copy(state) | Kind::Mark(state)) => {
+            (Some(Bug::TrustsTheTimeInTheBody), Kind::Copy(state)) => {
                 state.last_sample_ms = 0;
                 false
             }
@@ -284,7 +297,6 @@ impl Cluster {
 
     fn spoil_state(&self, state: &mut TenantState) {
         match self.options.bug {
-            Some(Bug::IgnoresMarks) => state.epoch = 0,
             Some(Bug::ForgetsPositions) => state.positions.clear(),
             Some(Bug::ForgetsRecentPushes) => state.pushes.clear(),
             Some(Bug::ForgetsTheLastSampleTime) => {

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use consensus::simulation::Disk;
+use consensus::{Announcement, Log};
 use model::{Clock, ClusterSeed, TenantId};
 use overrides::{Overrides, Processor, Processors, TenantConfig};
 use placement::{Balancer, MeasuredTenant, Member, MemberState, NodeReport, Placement, Role};
@@ -13,6 +15,7 @@ use placement::{Balancer, MeasuredTenant, Member, MemberState, NodeReport, Place
 use super::changes::Surroundings;
 use super::cluster::{GENERATORS, Options};
 use super::destination::Spool;
+use super::replicas::Protocol;
 use super::topic::TopicReader;
 use super::{Bug, member};
 use crate::homes::{HomeMetrics, Homes, Observation, Voter};
@@ -37,13 +40,16 @@ thread_local! {
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) number: usize,
+    pub(super) id: String,
     /// The milliseconds by which its clock is ahead.
     pub(super) skew_ms: u64,
     pub(super) directory: PathBuf,
     pub(super) process: Option<Process>,
     pub(super) is_frozen: bool,
-    /// The time that a write of its roster takes.
-    pub(super) disk_ms: u64,
+    /// The faults of its log's disk. A slow one also delays its roster.
+    pub(super) disk: Disk,
+    /// Whether its replica was frozen in the last step, if it ran, and its disk at that time.
+    pub(super) replica_faults: Option<(Option<bool>, Disk)>,
     /// The share of its CPUs that tenants use which cannot move.
     pub(super) other_load: f64,
     pub(super) spool: Spool,
@@ -70,6 +76,7 @@ pub(super) struct Process {
     pub(super) placement: Arc<Placement>,
     balancer: Balancer,
     pub(super) report: NodeReport,
+    pub(super) traced_view: String,
 }
 
 /// The last heartbeat of another node.
@@ -77,13 +84,15 @@ pub(super) struct Process {
 pub(super) struct Heard {
     member: Member,
     report: NodeReport,
+    announcement: Announcement,
     at_ms: u64,
     count: u32,
 }
 
 impl Node {
     /// Starts a process.
-    pub(super) fn start(&mut self, now_ms: u64, now: Instant, options: Options) {
+    pub(super) fn start(&mut self, now_ms: u64, now: Instant, options: Options, log: Option<Log>) {
+        self.replica_faults = None;
         let clock = Clock::manual(self.wall_ms(now_ms) * 1_000_000);
         let member = Member {
             incarnation: self.wall_ms(now_ms),
@@ -95,12 +104,6 @@ impl Node {
             zone: options.zone(self.number).to_string().into(),
             ..member(self.number)
         };
-        let path = self.directory.join("votes.json");
-        if options.bug == Some(Bug::DoesNotWaitAfterARestart)
-            && let Ok(votes) = std::fs::read_to_string(&path)
-        {
-            std::fs::write(path, votes.replace("marked_by", "forgotten")).unwrap();
-        }
         let own = homes::Identity {
             id: member.id.to_string(),
             incarnation: member.incarnation,
@@ -112,7 +115,10 @@ impl Node {
             },
             is_generator: member.role.generates(),
         };
-        let voter = Voter::open(own.clone(), &self.directory, clock.clone(), now);
+        let voter = Voter::open(own.clone(), &self.directory, clock.clone(), log, now);
+        if options.protocol != Protocol::Log {
+            voter.start_on_old_voting();
+        }
         self.process = Some(Process {
             homes: own
                 .is_generator
@@ -122,6 +128,7 @@ impl Node {
             voter,
             balancer: Balancer::new(Arc::clone(&member.id), 1 << 30, now),
             report: NodeReport::default(),
+            traced_view: String::new(),
             clock,
             member,
             leaving_ms: None,
@@ -200,7 +207,7 @@ impl Process {
     pub(super) fn hear(
         &mut self,
         number: usize,
-        (member, report): (Member, NodeReport),
+        (member, report, announcement): (Member, NodeReport, Announcement),
         now_ms: u64,
         is_alive: bool,
     ) {
@@ -215,6 +222,7 @@ impl Process {
                 Heard {
                     member,
                     report,
+                    announcement,
                     at_ms: now_ms,
                     count,
                 },
@@ -252,6 +260,11 @@ impl Process {
             .known
             .values()
             .filter(|heard| now_ms - heard.at_ms < DROPPED_MS);
+        let announcements = known
+            .clone()
+            .map(|heard| (heard.member.id.to_string(), heard.announcement.clone()));
+        let own = (self.member.id.to_string(), self.voter.announcement());
+        let announcements = announcements.chain([own]).collect();
         let others = known.map(|heard| Member {
             is_alive: heard.count > 2 && now_ms - heard.at_ms <= DEAD_MS,
             ..heard.member.clone()
@@ -297,6 +310,8 @@ impl Process {
         Observation {
             members: self.placement.members().to_vec(),
             forgotten,
+            announcements,
+            is_switch_requested: false,
         }
     }
 }

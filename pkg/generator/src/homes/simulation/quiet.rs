@@ -78,7 +78,13 @@ impl Cluster {
             }
         }
         let problem = match (before, self.newest_copy(tenant)) {
-            (Some((_, before)), Some((_, after))) if before.0 < after.0 => {
+            // On the log, the version stays, too.
+            (Some((_, before)), Some((_, after)))
+                if before.0 < after.0
+                    || self.leader().is_some()
+                        && self.destination.silence_ms(self.now_ms)
+                            < 2 * COLLECTION_INTERVAL_MS =>
+            {
                 // A body has the time of its encoding.
                 let is_repeated = before.1 == after.1;
                 match is_repeated {
@@ -95,7 +101,10 @@ impl Cluster {
     }
 
     /// Returns the holder of the newest copy, with its version and body.
-    fn newest_copy(&self, tenant: &TenantId) -> Option<(usize, (homes::Version, Bytes))> {
+    pub(super) fn newest_copy(
+        &self,
+        tenant: &TenantId,
+    ) -> Option<(usize, (homes::Version, Bytes))> {
         let copies = self.started().into_iter().filter_map(|number| {
             let entry = self.nodes[number].accepting()?.state.entries.get(tenant)?;
             let copy = entry.lock().machine.copy()?.clone();

@@ -6,6 +6,7 @@ use proto::cluster::SavedHome;
 
 use super::cluster::{Cluster, Options};
 use super::node::Node;
+use super::replicas::Protocol;
 use crate::state::directory::{StateDir, StateFile};
 
 const GENERATORS: [usize; 3] = [1, 2, 3];
@@ -46,6 +47,7 @@ fn list_of_generators_lets_counters_continue_if_their_home_starts_last() {
     for has_list in [true, false] {
         let options = Options {
             pin: "node-1",
+            protocol: Protocol::OldVoting,
             ..Options::default()
         };
         let directory = super::data_directory();
@@ -63,6 +65,8 @@ fn list_of_generators_lets_counters_continue_if_their_home_starts_last() {
                 cluster.nodes[number].save_generators(cluster.now_ms);
             }
         }
+        // Only the files may choose the old voting now.
+        cluster.options.protocol = Protocol::Log;
         cluster.wait(5_000);
         cluster.is_sending = true;
         for number in [3, 2, 1] {

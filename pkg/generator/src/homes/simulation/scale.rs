@@ -1,4 +1,4 @@
-//! Counts the messages of large clusters, at rest and in a rolling restart. Gossip and calls take no time and never fail.
+//! Counts the messages of large clusters, at rest and in a rolling restart. Nothing fails, and only the calls of the log take time.
 //!
 //! `SPANMILL_SIMULATION_SIZES=30:10000,300:100000` selects the numbers of generators and tenants.
 
@@ -8,6 +8,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use consensus::simulation::Simulation;
+use consensus::{Config, Role};
 use homes::limits::RETURN_TIME;
 use homes::{Failure, Heartbeat, Identity, Ticket};
 use model::{Clock, ClusterSeed, TenantId, next_collection_ms};
@@ -34,6 +36,9 @@ const SIZES: &str = "12:360,36:360";
 const INTERVAL: Duration = Duration::from_secs(15);
 const TICKS: u64 = INTERVAL.as_millis() as u64 / TICK_MS;
 
+/// The most calls of the leader in a second, with up to 300 generators and 100,000 tenants.
+const MAX_LEADER_CALLS: f64 = 3_800.0;
+
 struct Cluster {
     directory: TempDir,
     begin: Instant,
@@ -42,6 +47,7 @@ struct Cluster {
     changed: u64,
     clock: Clock,
     generators: Vec<Option<Generator>>,
+    replicas: Simulation,
     observation: Observation,
     placement: Arc<Placement>,
     tenants: Vec<TenantId>,
@@ -64,6 +70,7 @@ struct Generator {
 struct Messages {
     heartbeats: f64,
     calls: f64,
+    log_calls: f64,
     requests: f64,
     bytes: f64,
 }
@@ -73,6 +80,8 @@ struct Measurement {
     /// The averages of the generators that have kept running and kept their role.
     worker: Messages,
     voter: Messages,
+    /// The voter with most calls of the log.
+    leader: Messages,
     restarted: Option<Messages>,
     /// The number of requests about each tenant in the whole interval.
     requests: Vec<u64>,
@@ -82,6 +91,7 @@ impl Cluster {
     /// Starts generators in three zones, and gives each tenant a series.
     fn new(generators: usize, tenants: usize) -> Self {
         let tenant = |number| TenantId::parse(&format!("tenant-{number}")).unwrap();
+        super::trace::start();
         let mut cluster = Self {
             directory: super::data_directory(),
             begin: Instant::now(),
@@ -89,6 +99,7 @@ impl Cluster {
             changed: 0,
             clock: Clock::manual(1_700_000_000_000_000_000),
             generators: (0..generators).map(|_| None).collect(),
+            replicas: Simulation::new(0),
             observation: Observation::default(),
             placement: Arc::default(),
             tenants: (0..tenants).map(tenant).collect(),
@@ -99,17 +110,22 @@ impl Cluster {
         (0..generators).for_each(|number| cluster.start(number));
         cluster.gossip();
         cluster.run(30);
-        // Until a new roster has this age, each probe goes to all generators.
+        // Until a new log has this age, each probe goes to all generators.
         cluster.advance_clock(RETURN_TIME);
-        let now_ms = cluster.clock.unix_millis().unsigned_abs();
-        for tenant in &cluster.tenants {
-            let homes = &cluster.generator(cluster.order(tenant)[0]).homes;
-            let push = request(tenant.clone(), "name", now_ms, now_ms);
-            homes.tenants.push(&push).unwrap().unwrap();
-        }
+        cluster.push_spans();
         cluster.changed = cluster.ticks;
         cluster.run(10);
         cluster
+    }
+
+    /// Gives each tenant a span, so that its next collection needs a copy.
+    fn push_spans(&self) {
+        let now_ms = self.clock.unix_millis().unsigned_abs();
+        for tenant in &self.tenants {
+            let homes = &self.generator(self.order(tenant)[0]).homes;
+            let push = request(tenant.clone(), "name", now_ms, now_ms);
+            homes.tenants.push(&push).unwrap().unwrap();
+        }
     }
 
     fn start(&mut self, number: usize) {
@@ -137,12 +153,15 @@ impl Cluster {
         };
         config.registry.collection_interval = INTERVAL;
         let (directory, spool) = (self.directory.path().join(&own.id), Spool::default());
+        let log = self
+            .replicas
+            .start(Config::new(own.id.clone(), Role::Generator));
         let homes = Homes::new(
             Dependencies {
                 state_dir: Some(directory.join("state")),
                 ..dependencies(config, &self.clock)
             },
-            Voter::open(own, &directory, self.clock.clone(), self.now()),
+            Voter::open(own, &directory, self.clock.clone(), Some(log), self.now()),
             ClusterSeed::from_text("cluster"),
             HomeMetrics::default(),
             Box::new(spool.clone()),
@@ -166,6 +185,7 @@ impl Cluster {
         homes.stop(false, self.now());
         self.run_until(|now| homes.is_settled(now));
         homes.save(self.now());
+        self.replicas.crash(&super::member(number).id);
         self.generators[number] = None;
         self.gossip();
         self.run(10);
@@ -203,9 +223,8 @@ impl Cluster {
     /// Returns whether each generator has a seat.
     fn seats(&self) -> Vec<bool> {
         let view = self.generator(0).homes.state.voter.view();
-        let voters = &view.roster.as_ref().unwrap().current.voters;
         let generators = self.generators.iter().flatten();
-        let seats = generators.map(|it| voters.contains_key(&*it.member.id));
+        let seats = generators.map(|it| view.voters.iter().any(|id| **id == *it.member.id));
         seats.collect()
     }
 
@@ -230,18 +249,33 @@ impl Cluster {
         for _ in 0..ticks {
             self.ticks += 1;
             self.advance_clock(Duration::from_millis(TICK_MS));
+            let generators = self.generators.iter().flatten();
+            self.observation.announcements = generators
+                .map(|it| {
+                    (
+                        it.member.id.to_string(),
+                        it.homes.state.voter.announcement(),
+                    )
+                })
+                .collect();
             (0..self.generators.len()).for_each(|number| self.tick(number));
         }
     }
 
     fn tick(&mut self, number: usize) {
         let now = self.now();
+        // Generators that propose at the same moment would share the appends of the leader.
+        let now_ms = self.ticks * TICK_MS + TICK_MS * number as u64 / self.generators.len() as u64;
+        super::trace::enter(now_ms, Some(number));
+        self.replicas.advance_to(now_ms);
         let Some(generator) = &mut self.generators[number] else {
             return;
         };
         let (homes, due) = (generator.homes.clone(), generator.due(self.ticks));
         let heartbeats = homes.state.voter.tick(&self.observation, now);
         self.send_heartbeats(number, heartbeats);
+        homes.handle_log_answers(now, |_, _| ());
+        self.make_calls(number);
         // Visits of tenants that rest send nothing, and would take a third of the time.
         if self.ticks <= self.changed + 10 || self.ticks.is_multiple_of(10) {
             homes.tick(&mut Default::default(), Arc::clone(&self.placement), now);
@@ -315,17 +349,32 @@ impl Cluster {
         }
     }
 
+    /// Returns the calls and bytes of each replica so far.
+    fn log_traffic(&self) -> Vec<(u64, u64)> {
+        let ids = (0..self.generators.len()).map(|number| super::member(number).id);
+        ids.map(|id| (self.replicas.calls(&id), self.replicas.bytes(&id)))
+            .collect()
+    }
+
     /// Runs an interval, at whose beginning a generator may restart.
     fn measure(&mut self, restarted: Option<usize>) -> Measurement {
         self.messages.fill(Messages::default());
         self.requests.fill(0);
         let (end, seats_before) = (self.ticks + TICKS, self.seats());
+        let log_before = self.log_traffic();
         restarted.into_iter().for_each(|it| self.restart(it));
         self.run(end - self.ticks);
+        for (number, (now, before)) in self.log_traffic().into_iter().zip(log_before).enumerate() {
+            self.messages[number].log_calls = (now.0 - before.0) as f64 / INTERVAL.as_secs_f64();
+            self.messages[number].bytes += (now.1 - before.1) as f64 / INTERVAL.as_secs_f64();
+        }
+        let leader = (0..self.messages.len())
+            .max_by_key(|it| self.messages[*it].log_calls as u64)
+            .unwrap();
         let seats = self.seats();
         let average = |has_seat| {
             let group: Vec<_> = (0..seats.len())
-                .filter(|it| Some(*it) != restarted)
+                .filter(|it| Some(*it) != restarted && *it != leader)
                 .filter(|it| [seats[*it], seats_before[*it]] == [has_seat; 2])
                 .map(|it| self.messages[it])
                 .collect();
@@ -335,6 +384,7 @@ impl Cluster {
             Messages {
                 heartbeats: of(|it| it.heartbeats),
                 calls: of(|it| it.calls),
+                log_calls: of(|it| it.log_calls),
                 requests: of(|it| it.requests),
                 bytes: of(|it| it.bytes),
             }
@@ -342,6 +392,7 @@ impl Cluster {
         Measurement {
             worker: average(false),
             voter: average(true),
+            leader: self.messages[leader],
             restarted: restarted.map(|it| self.messages[it]),
             requests: self.requests.clone(),
         }
@@ -377,10 +428,7 @@ fn measure(generators: usize, tenants: usize) -> [Measurement; 3] {
     let [worker, voter] =
         [false, true].map(|seat| seats.iter().position(|it| *it == seat).unwrap());
     let at_rest = cluster.measure(None);
-    assert!(
-        at_rest.requests.iter().all(|it| (4..=6).contains(it)),
-        "a copy, and marks"
-    );
+    assert!(at_rest.requests.iter().all(|it| *it == 1), "a copy");
 
     let orders: Vec<_> = cluster.tenants.iter().map(|it| cluster.order(it)).collect();
     for (number, generator) in cluster.generators.iter().flatten().enumerate() {
@@ -397,6 +445,7 @@ fn measure(generators: usize, tenants: usize) -> [Measurement; 3] {
         );
     }
 
+    cluster.push_spans();
     let of_worker = cluster.measure(Some(worker));
     for (tenant, order) in orders.iter().enumerate() {
         let (before, now) = (at_rest.requests[tenant], of_worker.requests[tenant]);
@@ -407,13 +456,16 @@ fn measure(generators: usize, tenants: usize) -> [Measurement; 3] {
     }
     assert_eq!(cluster.seats(), seats);
 
+    cluster.push_spans();
     let of_voter = cluster.measure(Some(voter));
     assert!(!cluster.seats()[voter], "it has handed its seat on");
+    // The last commits are still on their way.
+    cluster.run(10);
     let destination = &cluster.destination;
     assert_eq!(destination.violations, [""; 0]);
     assert_eq!(
         (destination.spans(), destination.resets()),
-        (tenants as u64, 0)
+        (3 * tenants as u64, 0)
     );
     assert!(destination.longest_gap_ms(cluster.ticks * TICK_MS) <= (TICKS + 20) * TICK_MS);
     [at_rest, of_worker, of_voter]
@@ -423,7 +475,10 @@ fn print(generators: usize, tenants: usize, measurements: &[Measurement; 3]) {
     let cell = |it: Messages| {
         let (heartbeats, calls, requests, kb) =
             (it.heartbeats, it.calls, it.requests, it.bytes / 1e3);
-        format!("{heartbeats:.0} + {calls:.0} ({requests:.0}), {kb:.0} KB")
+        format!(
+            "{heartbeats:.0} + {calls:.0} ({requests:.0}) + {:.0}, {kb:.0} KB",
+            it.log_calls
+        )
     };
     let row = |name, part: fn(&Measurement) -> Option<Messages>| {
         let cells = measurements
@@ -436,6 +491,7 @@ fn print(generators: usize, tenants: usize, measurements: &[Measurement; 3]) {
     };
     row("a worker", |it| Some(it.worker));
     row("a voter", |it| Some(it.voter));
+    row("the leader", |it| Some(it.leader));
     row("the one that restarts", |it| it.restarted);
 }
 
@@ -447,12 +503,14 @@ fn messages_of_a_worker_follow_its_tenants_in_a_cluster_of_any_size() {
         let (generators, tenants) = (generators.parse().unwrap(), tenants.parse().unwrap());
         let measurements = measure(generators, tenants);
         print(generators, tenants, &measurements);
-        // A collection has five marks and a copy, and a worker receives as many copies as it sends. Hashes give
-        // workers a little more than their share. A new epoch adds two rounds.
+        // A collection has a copy, and a worker receives as many copies as it sends. Hashes give
+        // workers a little more than their share. A restart moves some tenants twice.
         let collections = 1.2 * tenants as f64 / generators as f64 / INTERVAL.as_secs_f64();
-        let limits = [7.0, 12.0, 20.0];
-        for (Measurement { worker, .. }, requests) in measurements.iter().zip(limits) {
+        let limits = [2.0, 7.0, 7.0];
+        for (Measurement { worker, leader, .. }, requests) in measurements.iter().zip(limits) {
             assert!(worker.heartbeats <= 16.0, "{size}: {worker:?}");
+            let calls = leader.heartbeats + leader.calls + leader.log_calls;
+            assert!(calls <= MAX_LEADER_CALLS, "{size}: {leader:?}");
             assert!(
                 worker.requests <= requests * collections,
                 "{size}: {worker:?}"
@@ -510,8 +568,10 @@ fn copy_of_an_unchanged_label_set_takes_few_bytes() {
     let mut cluster = Cluster::new(3, 1);
     let bytes_of_an_interval = |cluster: &mut Cluster| {
         cluster.run(2 * TICKS);
+        cluster.push_spans();
+        cluster.measure(None);
         // Sender and receiver both count a message.
-        cluster.measure(None).voter.bytes * INTERVAL.as_secs_f64() * 3.0 / 2.0
+        cluster.messages.iter().map(|it| it.bytes).sum::<f64>() * INTERVAL.as_secs_f64() / 2.0
     };
     let before = bytes_of_an_interval(&mut cluster);
     let (tenant, now_ms) = (&cluster.tenants[0], cluster.clock.unix_millis() as u64);
@@ -522,7 +582,7 @@ fn copy_of_an_unchanged_label_set_takes_few_bytes() {
         home.tenants.push(&push).unwrap().unwrap();
     }
     let each = (bytes_of_an_interval(&mut cluster) - before) / 2_000.0;
-    assert_eq!(cluster.destination.spans(), 2_001);
+    assert_eq!(cluster.destination.spans(), 2_003);
     assert!(each <= 15.0, "{each}");
 }
 
@@ -580,6 +640,7 @@ fn large_tenant_is_last_at_a_stop_and_its_copy_gets_time() {
     assert_eq!(home.tenants.largest_last().pop().unwrap().0, tenant);
     assert!(holder.with_entry(&tenant, |entry| entry.series.state_bytes) >= LARGE_BYTES);
 
+    cluster.push_spans();
     // The collection takes a minute, and then the copy fails at once.
     home.collect(&tenant, cluster.now());
     for after_ms in [60_000, 60_200] {

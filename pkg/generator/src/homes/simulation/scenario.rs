@@ -1,11 +1,13 @@
 //! The scenarios of the simulation: changes and failures of a cluster, and the checks at the end of a run.
 
+use model::TenantId;
 use placement::{MemberState, Shard};
 
 use super::Bug;
 use super::cluster::{Cluster, DISTRIBUTORS, GENERATORS, Options};
 use super::faults::RETURN_MS;
 use super::node::COLLECTION_INTERVAL_MS;
+use super::replicas::Protocol;
 
 /// The number of series, without overflow series, of tenants in runs with a limit. They send more span names.
 const SERIES_LIMIT: u64 = 3;
@@ -49,6 +51,20 @@ pub(super) enum Scenario {
     RestartsInAnOutage,
     /// A home with undelivered samples fails while it stops.
     FailedStop,
+    /// Most voters crash together, but the state of each tenant or its copy survives.
+    PowerFailure,
+    /// Generators lose their volumes, one after the other.
+    LostVolumes,
+    /// Most generators lose their volumes together.
+    LostLog,
+    /// All disks are full, and some fail or hang.
+    BadDisks,
+    /// The witness of two or four generators fails, and later half of them.
+    LostWitness,
+    /// A generator fails during the switch to the log.
+    FailedSwitch,
+    /// The tenants are deleted while a generator with their states is away, and start again.
+    Deletion,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -70,7 +86,7 @@ impl Scenario {
     fn may_reset(self) -> bool {
         matches!(
             self,
-            Self::BrokenMinority | Self::Chaos | Self::Blackout | Self::FailedStop
+            Self::BrokenMinority | Self::Chaos | Self::Blackout | Self::FailedStop | Self::LostLog
         )
     }
 
@@ -78,9 +94,14 @@ impl Scenario {
     fn max_gap_ms(self) -> u64 {
         match self {
             Self::Changes | Self::Imbalance => COLLECTION_INTERVAL_MS + 2_000,
-            Self::Failures | Self::Replacements | Self::BrokenMinority | Self::ZoneFailure => {
-                COLLECTION_INTERVAL_MS + 5_000
-            }
+            Self::Failures
+            | Self::Replacements
+            | Self::BrokenMinority
+            | Self::ZoneFailure
+            | Self::LostVolumes
+            | Self::BadDisks
+            | Self::LostWitness
+            | Self::FailedSwitch => COLLECTION_INTERVAL_MS + 5_000,
             Self::RoughChanges
             | Self::Stalls
             | Self::PauseInAnOutage
@@ -90,8 +111,31 @@ impl Scenario {
             | Self::Chaos
             | Self::Blackout
             | Self::RestartsInAnOutage
-            | Self::FailedStop => u64::MAX,
+            | Self::FailedStop
+            | Self::PowerFailure
+            | Self::LostLog
+            | Self::Deletion => u64::MAX,
         }
+    }
+
+    fn protocol(self, seed: u64, bug: Option<Bug>) -> Protocol {
+        let usual = match (self, bug) {
+            (_, Some(Bug::ForgetsSampleBounds)) => Protocol::OldVoting,
+            (Self::FailedSwitch, _) => Protocol::Switch,
+            (
+                Self::PowerFailure
+                | Self::LostVolumes
+                | Self::LostLog
+                | Self::BadDisks
+                | Self::LostWitness
+                | Self::Deletion,
+                _,
+            )
+            | (_, Some(_)) => Protocol::Log,
+            _ if super::RARE_ON_OLD_VOTING.contains(&seed) => Protocol::OldVoting,
+            _ => Protocol::of(seed),
+        };
+        Protocol::selected().unwrap_or(usual)
     }
 
     pub(super) fn of(seed: u64) -> Self {
@@ -134,6 +178,7 @@ pub(super) fn simulate(
     let options = Options {
         bug,
         has_topic,
+        protocol: scenario.protocol(seed, bug),
         has_usage: false,
         series_limit: if variant % 4 == 1 && !scenario.may_reset() {
             SERIES_LIMIT
@@ -141,8 +186,10 @@ pub(super) fn simulate(
             0
         },
         // Scrapes cause additional copies, which could hide faults of the others.
-        has_scraper: variant % 4 == 2 && !scenario.may_reset() && scenario != Scenario::Quiet,
-        zones: if scenario == Scenario::ZoneFailure {
+        has_scraper: variant % 4 == 2
+            && !scenario.may_reset()
+            && !matches!(scenario, Scenario::Quiet | Scenario::Deletion),
+        zones: if matches!(scenario, Scenario::ZoneFailure | Scenario::LostWitness) {
             2
         } else {
             1 + (variant / 4 % 3) as usize
@@ -156,6 +203,7 @@ pub(super) fn simulate(
     let mut cluster = Cluster::new(seed, options, directory.path());
     let generators = match scenario {
         Scenario::ZoneFailure => 4,
+        Scenario::LostWitness => 2 + 2 * (variant % 2),
         // Two of these generators have no seat.
         _ if variant % 5 == 4 && scenario != Scenario::Replacements => 7,
         Scenario::Replacements
@@ -163,14 +211,27 @@ pub(super) fn simulate(
         | Scenario::Quiet
         | Scenario::BrokenMinority
         | Scenario::Blackout
+        | Scenario::PowerFailure
+        | Scenario::Deletion
         | Scenario::FailedStop => 3 + variant % 3,
         Scenario::Chaos
         | Scenario::Stalls
         | Scenario::PauseInAnOutage
         | Scenario::LossInAnOutage
+        | Scenario::LostVolumes
+        | Scenario::LostLog
+        | Scenario::BadDisks
+        | Scenario::FailedSwitch
         | Scenario::RestartsInAnOutage => 2 + variant % 4,
         _ => 2 + variant % 3,
     };
+    cluster.log.push(format!(
+        "{scenario:?} of {generators} generators, {:?}",
+        options.protocol
+    ));
+    if scenario == Scenario::FailedSwitch {
+        cluster.switch_ms = u64::MAX;
+    }
     if !scenario.is_planned() {
         cluster.entries = DISTRIBUTORS.into();
         cluster.destination.allows_late_samples = true;
@@ -189,6 +250,9 @@ pub(super) fn simulate(
     cluster.start_sending();
     cluster.wait(3_000);
     cluster.play(scenario, variant);
+    if options.protocol == Protocol::Switch {
+        cluster.switch_ms = cluster.switch_ms.min(cluster.now_ms);
+    }
     cluster.wait(2_000);
     cluster.is_sending = false;
     // Scrapes must work after all that has happened.
@@ -252,6 +316,13 @@ impl Cluster {
             Scenario::Imbalance => self.overload_home(),
             Scenario::RestartsInAnOutage => self.restart_in_an_outage(),
             Scenario::FailedStop => self.fail_during_stop(),
+            Scenario::PowerFailure => self.cut_power(),
+            Scenario::LostVolumes => self.lose_volumes_in_turn(),
+            Scenario::LostLog => self.lose_most_volumes(),
+            Scenario::BadDisks => self.break_disks(),
+            Scenario::LostWitness => self.replace_witness(),
+            Scenario::FailedSwitch => self.fail_in_the_switch(),
+            Scenario::Deletion => self.delete_in_an_absence(),
         }
     }
 
@@ -314,9 +385,13 @@ impl Cluster {
     }
 
     pub(super) fn homes_of_small_tenant(&self) -> Vec<usize> {
+        self.homes_of(&self.tenants[0])
+    }
+
+    pub(super) fn homes_of(&self, tenant: &TenantId) -> Vec<usize> {
         let is_home = |number: &usize| {
             let homes = self.nodes[*number].accepting();
-            let instance = homes.and_then(|homes| homes.tenants.get(&self.tenants[0]));
+            let instance = homes.and_then(|homes| homes.tenants.get(tenant));
             instance.is_some_and(|instance| instance.is_home())
         };
         self.started().into_iter().filter(is_home).collect()
@@ -324,6 +399,7 @@ impl Cluster {
 
     pub(super) fn note(&mut self, what: &str, number: usize) {
         let line = format!("{} ms: {what} node {number}", self.now_ms);
+        tracing::info!("=== {line}");
         self.log.push(line);
     }
 
@@ -354,10 +430,16 @@ impl Cluster {
             violations.push(format!("{billed} spans are billed, and {counted} counted"));
         }
         violations.extend(self.destination.falls(self.options.has_topic));
-        if self.destination.resets() > 0 && !scenario.may_reset() {
+        let may_reset = match scenario {
+            // A state can be out of reach for too long, or belong to another log.
+            Scenario::BrokenMinority | Scenario::LostLog => true,
+            _ => scenario.may_reset() && self.may_have_lost_a_state(),
+        };
+        if self.destination.resets() > 0 && !may_reset {
             violations.push(format!("{} counters are reset", self.destination.resets()));
         }
         let gap_ms = self.destination.longest_gap_ms(self.now_ms);
+        tracing::info!(target: "summary", ?scenario, gap_ms, lost, resets = self.destination.resets());
         // Samples wait for the records that a new home lacks, or for a partition without a working reader.
         let waits_for_records = self.options.has_topic && !scenario.is_planned();
         // With two broken generators, a tenant may wait for its home and its copy.
@@ -384,6 +466,15 @@ impl Cluster {
             violations.push(format!(
                 "{late} series lack their first counts, without a report"
             ));
+        }
+        let uses_log = self.options.protocol != Protocol::OldVoting;
+        let mut generators = self.nodes.iter().filter_map(|node| node.accepting());
+        if generators.any(|it| it.state.voter.is_on_log() != uses_log)
+            || uses_log && self.leader().is_none()
+        {
+            violations.push(
+                "a generator follows the wrong protocol, or the log has no leader".to_owned(),
+            );
         }
         if self.options.has_scraper && self.scraper.answers == 0 {
             violations.push("no scrape got an answer".to_owned());
