@@ -160,7 +160,7 @@ fn scenarios() -> Vec<Scenario> {
         )),
         lossless(running(
             "move in the switch",
-            &[C, B, A].map(|node| prefers(node, [2, 0, 1])),
+            &[C, B, A].map(|node| prefers(node, [1, 0, 2])),
             &[once(Switch(B))],
         )),
         running(
@@ -205,7 +205,7 @@ fn the_rules_hold_on_random_paths_with_many_faults() {
 fn planted_bugs_are_found() {
     use Violation::{CounterFell, Revived, TimestampsOverlap};
     for (bug, name, want) in [
-        (Bug::TimeoutConfirms, "replaced home", TimestampsOverlap),
+        (Bug::TimeoutConfirms, "unchanged tenant", TimestampsOverlap),
         (Bug::NoVersionInRecord, "stale copy", CounterFell),
         (Bug::NoTimeInRecord, "unchanged tenant", TimestampsOverlap),
         (Bug::NoFirstTerm, "deletion", Revived),
@@ -215,7 +215,7 @@ fn planted_bugs_are_found() {
         (
             Bug::OldTermAccepted,
             "replaced before the switch",
-            TimestampsOverlap,
+            CounterFell,
         ),
     ] {
         let mut scenario = scenarios().into_iter().find(|it| it.name == name).unwrap();
@@ -232,7 +232,7 @@ fn planted_bugs_are_found() {
 fn failover_move_and_switch_take_two_commands() {
     for (is_on_log, actions) in [
         (true, &[Kill(A), Learn(C), Learn(B)][..]),
-        (true, &[C, B, A].map(|node| prefers(node, [2, 0, 1]))),
+        (true, &[C, B, A].map(|node| prefers(node, [1, 0, 2]))),
         (false, &[Switch(C), Learn(C), Learn(B), Learn(A)]),
     ] {
         assert_eq!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use consensus::{Command, Operation, Proposal};
 use spanmill_homes::{
     Answer, Awaited, Collection, Epoch, Kind, LogId, LogView, Mark, Outcome, Peer, Request, Roster,
-    Saved, Step, Tenant, Ticket, View, Voters,
+    Saved, Step, Tenant, Ticket, View,
 };
 
 use crate::Bug;
@@ -287,7 +287,7 @@ impl Node {
                     origin: 1,
                     current,
                     earlier,
-                    witnesses: Voters::new(),
+                    ..Roster::default()
                 })
             }),
             is_sealed: self.is_sealed || log.is_some(),
