@@ -96,10 +96,17 @@ impl Homes {
         }
     }
 
-    /// Handles all new answers, for simulations, which have one thread.
+    /// Handles all new answers, for simulations, which have one thread. They `inspect` each one first.
     #[cfg(test)]
-    pub(super) fn handle_log_answers(&self, now: Instant) {
-        for answers in self.take_log_answers() {
+    pub(super) fn handle_log_answers(
+        &self,
+        now: Instant,
+        mut inspect: impl FnMut(&TenantId, &mut Option<Answer>),
+    ) {
+        for mut answers in self.take_log_answers() {
+            for (submitted, answer) in &mut answers.0 {
+                inspect(&submitted.tenant, answer);
+            }
             self.finish_commands(answers, now);
         }
     }

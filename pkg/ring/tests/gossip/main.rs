@@ -528,7 +528,7 @@ fn announcement_of_a_replica_reaches_the_others_and_can_be_withdrawn() {
 fn request_to_switch_ends_after_a_while_or_with_its_node() {
     let a = generator("a").start_active();
     let b = generator("b").joining(&[&a]).start_active();
-    let becomes = |want| {
+    let becomes = |want: bool| {
         wait(
             || (b.ring().is_switch_requested() == want).then_some(()),
             || !want,
