@@ -36,7 +36,11 @@ pub(crate) trait Storage: Send + Sync {
     fn reserve(&self, bytes: u64) -> io::Result<()>;
 }
 
-pub(crate) type Opened = (Arc<dyn Storage>, Contents);
+/// Hides the lifetime of the trait object, with which the compiler cannot always prove that a future is `Send`.
+#[derive(Clone)]
+pub(crate) struct SharedStorage(pub(crate) Arc<dyn Storage>);
+
+pub(crate) type Opened = (SharedStorage, Contents);
 
 pub(crate) struct Store<H: Host> {
     state: Mutex<State>,
@@ -101,7 +105,7 @@ impl<H: Host> Store<H> {
     pub(crate) async fn write_behind(
         &self,
         host: &H,
-        disk: Option<Arc<dyn Storage>>,
+        disk: Option<SharedStorage>,
     ) -> io::Result<()> {
         let (mut changed, mut result, mut reserved) = (self.changed.lock().subscribe(), Ok(()), 0);
         loop {
@@ -123,12 +127,12 @@ impl<H: Host> Store<H> {
                 let write = move || {
                     // The present space may be enough, so a failure only means another attempt at the next snapshot.
                     if (grows || changes.iter().any(|it| matches!(it, Change::Snapshot(_))))
-                        && let Err(error) = disk.reserve(wanted)
+                        && let Err(error) = disk.0.reserve(wanted)
                         && grows
                     {
                         tracing::warn!(%error, bytes = wanted, "cannot reserve space for the replicated log, so a full disk can stop this voter; enlarge the volume");
                     }
-                    disk.write(&changes)
+                    disk.0.write(&changes)
                 };
                 result = host.run_blocking(write).await.flatten();
             }

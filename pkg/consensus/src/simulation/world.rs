@@ -14,7 +14,7 @@ use super::runtime::{
 use crate::host::Host;
 use crate::log::Shared;
 use crate::node::Node;
-use crate::store::{Change, Contents, Opened, Storage};
+use crate::store::{Change, Contents, Opened, SharedStorage, Storage};
 use crate::{Config, Log};
 
 #[derive(Default)]
@@ -192,7 +192,7 @@ impl Host for SimulatedHost {
             Disk { is_full: true, .. } if it.stored.is_none() => Err(io::ErrorKind::StorageFull),
             _ => Ok(it.stored.get_or_insert_default().clone()),
         })?;
-        Ok((Arc::new(self.clone()), contents))
+        Ok((SharedStorage(Arc::new(self.clone())), contents))
     }
 
     async fn run_blocking<T: Send + 'static>(

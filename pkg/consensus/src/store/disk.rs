@@ -6,7 +6,7 @@ use std::sync::Arc;
 use prost::Message;
 use redb::{Database, ReadableTable, StorageBackend as _, TableDefinition};
 
-use super::{Change, Contents, Opened, Storage};
+use super::{Change, Contents, Opened, SharedStorage, Storage};
 use crate::file::{LogFile, ReservedFile};
 
 /// The entries, by index and part.
@@ -45,7 +45,7 @@ impl Disk {
     /// Opens a log. If the file has none or a damaged one, it gets an empty one.
     pub(crate) fn open(file: Arc<dyn LogFile>) -> io::Result<Opened> {
         match Self::start(&file).and_then(|disk| Ok((disk.load()?, disk))) {
-            Ok((contents, disk)) => return Ok((Arc::new(disk), contents)),
+            Ok((contents, disk)) => return Ok((SharedStorage(Arc::new(disk)), contents)),
             Err(error) if is_damage(&error) => {
                 tracing::error!(%error, "the replicated log is damaged, so this node joins as a new replica");
             }
@@ -55,7 +55,7 @@ impl Disk {
         ReservedFile::open(file.clone())?.set_len(0)?;
         file.flush()?;
         let disk = Self::start(&file).map_err(io::Error::other)?;
-        Ok((Arc::new(disk), Contents::default()))
+        Ok((SharedStorage(Arc::new(disk)), Contents::default()))
     }
 
     fn commit(&self, changes: &[Change]) -> Result<(), redb::Error> {

@@ -26,14 +26,15 @@ impl StoreBuilder<Types<SimulatedHost>, Arc<Store<SimulatedHost>>, Machine<Simul
     > {
         let (disk, contents) = Disk::open(Arc::new(Handle(Arc::default(), OUTSIDE))).unwrap();
         let store = Store::new(contents, APPEND_BYTES);
-        let writer = store.clone();
-        drop(spawn_in(OUTSIDE, async move {
-            writer
-                .write_behind(&SimulatedHost::default(), Some(disk))
-                .await
-        }));
+        start_writer(store.clone(), SimulatedHost::default(), disk);
         Ok(((), store.clone(), Machine::new(store)))
     }
+}
+
+fn start_writer<H: Host>(store: Arc<Store<H>>, host: H, disk: SharedStorage) {
+    drop(spawn_in(OUTSIDE, async move {
+        store.write_behind(&host, Some(disk)).await
+    }));
 }
 
 fn real_file(path: &Path) -> Arc<dyn LogFile> {
@@ -111,7 +112,7 @@ fn forall_power_failures_a_transaction_is_whole_or_absent() {
             let mut allowed = vec![Contents::default()];
             for _ in 0..8 {
                 volume.lock().flushes_left = Some(random(0..25));
-                let Ok((disk, mut contents)) = Disk::open(file()) else {
+                let Ok((SharedStorage(disk), mut contents)) = Disk::open(file()) else {
                     continue;
                 };
                 assert!(allowed.contains(&contents));
@@ -144,6 +145,7 @@ fn real_file_keeps_its_space_and_tells_damage_from_a_newer_format() {
     Disk::open(real_file(&path))
         .unwrap()
         .0
+        .0
         .write(&example())
         .unwrap();
     assert_eq!(open(), Ok(true));
@@ -161,6 +163,7 @@ fn file_of_format_1_opens() {
     if !fixture.exists() {
         Disk::open(real_file(&fixture))
             .unwrap()
+            .0
             .0
             .write(&example())
             .unwrap();
