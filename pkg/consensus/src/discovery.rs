@@ -14,6 +14,8 @@ use crate::wire::{Identity, LogId, Membership, Seats, Voters};
 pub(crate) struct Discovery {
     name: String,
     is_witness: bool,
+    /// Whether the file has been read once.
+    is_loaded: bool,
     /// The random number of the last plan.
     nonce: u64,
     pub(crate) members: Arc<[Member]>,
@@ -48,13 +50,12 @@ impl Discovery {
 
     /// Takes note of the contents of the file.
     pub(crate) fn opened(&mut self, identity: &Identity, seats: Option<Seats>) {
-        if !self.status.is_loaded && generation(identity.log) >= generation(self.status.log) {
+        if !self.is_loaded && generation(identity.log) >= generation(self.status.log) {
             self.follow(identity.log, seats);
             self.leaderless = Duration::ZERO;
         }
-        self.replica = Some(identity.replica);
-        let status = Arc::make_mut(&mut self.status);
-        (status.is_loaded, status.failure) = (true, None);
+        (self.replica, self.is_loaded) = (Some(identity.replica), true);
+        Arc::make_mut(&mut self.status).failure = None;
     }
 
     pub(crate) fn failed(&mut self, reason: String) {
@@ -147,7 +148,6 @@ impl Discovery {
         }
         self.status = Arc::new(Status {
             log,
-            is_loaded: self.status.is_loaded,
             leader: leader.map(|it| it.1.clone()),
             term: leader.map_or(self.status.term, |it| it.0),
             seats: self.list_seats(report),
@@ -232,7 +232,6 @@ impl Discovery {
         (self.seats, self.leaderless) = (seats, SEAT_TIME);
         self.status = Arc::new(Status {
             log,
-            is_loaded: self.status.is_loaded,
             seats: self.list_seats(None),
             failure: self.status.failure.clone(),
             ..Status::default()

@@ -89,12 +89,9 @@ impl Founding {
 }
 
 impl LogIdentity {
-    /// The lowest [number](Self::number).
-    pub const MIN_NUMBER: u64 = 1 << 62;
-
     /// Returns a short form of the id, which has no order.
     pub fn number(self) -> u64 {
-        Self::MIN_NUMBER + self.nonce % Self::MIN_NUMBER
+        (1 << 62) + self.nonce % (1 << 62)
     }
 
     /// Returns a key that is highest for the oldest log of the last generation.

@@ -7,8 +7,6 @@ use crate::gossip::LogIdentity;
 pub struct Status {
     /// The log that the node follows.
     pub log: Option<LogIdentity>,
-    /// Whether the file has been read, so that `log` is not missing by mistake.
-    pub is_loaded: bool,
     /// The name of a leader that reaches a quorum.
     pub leader: Option<String>,
     /// Raft's term of the last known leader.
