@@ -8,7 +8,7 @@ use crate::config::{Config, SEAT_TIME, SILENCE};
 use crate::gossip::{Announcement, Founding, LogIdentity, Member, Role, Standing};
 use crate::seats::{self, Candidate};
 use crate::status::{Seat, Status};
-use crate::wire::{Identity, LogId, Membership, Seats, Voters};
+use crate::wire::{Identity, LogId, Membership, Peer, Seats, Voters};
 
 #[derive(Default)]
 pub(crate) struct Discovery {
@@ -50,7 +50,8 @@ impl Discovery {
 
     /// Takes note of the contents of the file.
     pub(crate) fn opened(&mut self, identity: &Identity, seats: Option<Seats>) {
-        if !self.is_loaded && generation(identity.log) >= generation(self.status.log) {
+        let is_replaced = |stored| self.status.log.is_some_and(|it| it.replaces(stored));
+        if !self.is_loaded && !identity.log.is_none_or(is_replaced) {
             self.follow(identity.log, seats);
             self.leaderless = Duration::ZERO;
         }
@@ -86,21 +87,25 @@ impl Discovery {
             .members
             .iter()
             .filter(|it| it.role == Role::Generator)
-            .map(|it| it.announcement.log);
-        let last = known.chain([self.status.log]).filter_map(generation).max();
+            .filter_map(|it| it.announcement.log);
+        let own = self.status.log;
+        let related = known.filter(|it| own.is_none_or(|own| own.lineage() == it.lineage()));
+        let last = related.chain(own).max_by_key(|it| it.rank());
         // Two plans with different voters must not have the same identity.
         self.nonce = self.nonce.wrapping_add(1);
         let log = LogIdentity {
-            generation: last.map_or(0, |it| it.saturating_add(1)),
+            generation: last.map_or(0, |it| it.generation.saturating_add(1)),
             founded_ms: now_ms,
-            nonce: self.nonce,
+            nonce: last.map_or(self.nonce, |it| {
+                (it.lineage() << 32) + self.nonce % (1 << 32)
+            }),
         };
         Some(Founding { log, membership })
     }
 
     /// Returns whether the log has changed.
     pub(crate) fn adopt(&mut self, founding: &Founding) -> bool {
-        let is_later = Some(founding.log.generation) > generation(self.status.log);
+        let is_later = Some(founding.log.generation) > self.status.log.map(|it| it.generation);
         if is_later {
             let seats = Seats {
                 entry: LogId::default(),
@@ -203,26 +208,31 @@ impl Discovery {
         self.status.leader.is_some() && !self.leads() && !loses_seat
     }
 
-    /// Follows the best of the logs that meet: that of the last generation, then one with a leader, then the oldest.
-    /// An election or a restart does not count as the lack of a leader.
+    /// Follows the best of the logs that meet and are not replaced: the working one with most voters, or else the one of
+    /// the highest rank.
     fn choose_log(&mut self, others: &[&Member]) {
         // Only generators keep a log alive. If all are replaced, the distributors must not hold on to the old one.
         let running = others
             .iter()
             .filter(|it| it.standing != Standing::Absent && it.role == Role::Generator);
-        let logs =
-            running.filter_map(|it| Some((it.announcement.log?, it.leader_term().is_some())));
+        let logs = running.filter_map(|it| {
+            let size = count_voters(it.announcement.seats.as_ref());
+            Some((it.announcement.log?, it.leader_term().map(|_| size)))
+        });
         let is_kept = |log: &LogIdentity| {
             !self.is_witness || self.leaderless < SILENCE || logs.clone().any(|it| it.0 == *log)
         };
-        let own = self
-            .status
-            .log
-            .filter(is_kept)
-            .map(|it| (it, self.leaderless < SEAT_TIME));
+        // An election, a restart or slow disks must not hand the cluster to a stray node.
+        let works = self.leaderless < SEAT_TIME || self.most_voters_run();
+        let size = works.then(|| count_voters(self.seats.as_ref()));
+        let own = self.status.log.filter(is_kept).map(|it| (it, size));
+        let mut logs: Vec<_> = logs.chain(own).collect();
+        logs.dedup();
         let best = logs
-            .chain(own)
-            .max_by_key(|(log, has_leader)| (log.generation, *has_leader, log.rank()));
+            .iter()
+            .copied()
+            .filter(|(log, _)| !logs.iter().any(|it| it.0.replaces(*log)))
+            .max_by_key(|(log, size)| (*size, log.rank()));
         if let Some((log, _)) = best.filter(|it| Some(it.0) != self.status.log) {
             self.follow(Some(log), None);
         }
@@ -259,24 +269,40 @@ impl Discovery {
         seats
     }
 
-    fn is_lost(&self) -> bool {
-        let Some(Seats { membership, .. }) = &self.seats else {
-            return false;
-        };
-        let may_vote = |id: &&u64| {
-            membership.peers.get(id).is_some_and(|peer| {
-                let member = self.members.iter().find(|it| it.name == peer.name);
-                match member.map(|it| (it.standing, it.announcement.replica)) {
-                    None | Some((Standing::Absent, _)) => !peer.is_witness,
-                    Some((_, Some(replica))) => replica == **id,
-                    Some((standing, None)) => standing != Standing::Gone,
-                }
+    fn most_voters_run(&self) -> bool {
+        let runs = |id: u64, _: &Peer, member: Option<&Member>| {
+            member.is_some_and(|it| {
+                it.standing != Standing::Absent
+                    && it.announcement.log == self.status.log
+                    && it.announcement.replica.is_none_or(|replica| replica == id)
             })
         };
-        membership
-            .voters
-            .iter()
-            .any(|it| 2 * it.ids.iter().filter(may_vote).count() <= it.ids.len())
+        self.is_quorum(runs) == Some(true)
+    }
+
+    fn is_lost(&self) -> bool {
+        let may_vote = |id: u64, peer: &Peer, member: Option<&Member>| {
+            let seen = member.map(|it| (it.standing, it.announcement.replica));
+            match seen {
+                None | Some((Standing::Absent, _)) => !peer.is_witness,
+                Some((_, Some(replica))) => replica == id,
+                Some((standing, None)) => standing != Standing::Gone,
+            }
+        };
+        self.is_quorum(may_vote) == Some(false)
+    }
+
+    /// Returns whether the voters for which `counts` holds could elect a leader; `None` if the voters are unknown.
+    fn is_quorum(&self, counts: impl Fn(u64, &Peer, Option<&Member>) -> bool) -> Option<bool> {
+        let membership = &self.seats.as_ref()?.membership;
+        let votes = |id: &&u64| {
+            membership.peers.get(id).is_some_and(|peer| {
+                let member = self.members.iter().find(|it| it.name == peer.name);
+                counts(**id, peer, member)
+            })
+        };
+        let mut sets = membership.voters.iter();
+        Some(sets.all(|it| 2 * it.ids.iter().filter(votes).count() > it.ids.len()))
     }
 }
 
@@ -292,6 +318,7 @@ impl Member {
     }
 }
 
-fn generation(log: Option<LogIdentity>) -> Option<u32> {
-    log.map(|it| it.generation)
+fn count_voters(seats: Option<&Seats>) -> usize {
+    let voters = seats.and_then(|it| it.membership.voters.last());
+    voters.map_or(0, |it| it.ids.len())
 }

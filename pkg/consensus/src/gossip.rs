@@ -76,7 +76,7 @@ pub struct LogIdentity {
     /// The time of its start, in milliseconds since the Unix epoch.
     #[prost(int64, tag = "2")]
     pub founded_ms: i64,
-    /// A random number, for logs that start at the same time.
+    /// A random number. A log inherits its upper half from the one that it replaces.
     #[prost(fixed64, tag = "3")]
     pub nonce: u64,
 }
@@ -92,6 +92,16 @@ impl LogIdentity {
     /// Returns a short form of the id, which has no order.
     pub fn number(self) -> u64 {
         (1 << 62) + self.nonce % (1 << 62)
+    }
+
+    /// Returns the number that it shares with its predecessors and successors.
+    pub(crate) fn lineage(self) -> u64 {
+        self.nonce >> 32
+    }
+
+    /// Returns whether the other log was given up for this one, or for a predecessor of it.
+    pub(crate) fn replaces(self, other: Self) -> bool {
+        self.lineage() == other.lineage() && self.generation > other.generation
     }
 
     /// Returns a key that is highest for the oldest log of the last generation.

@@ -73,7 +73,7 @@ impl Log {
         self.shared.discovery.lock().status.clone()
     }
 
-    /// Plans a log that replaces all known ones. Returns `None` until most present generators have opened their files.
+    /// Plans a log that replaces the present one. Returns `None` until most present generators have opened their files.
     pub fn plan(&self, now_ms: i64) -> Option<Founding> {
         self.shared.discovery.lock().plan(now_ms)
     }

@@ -18,6 +18,8 @@ pub(crate) struct OldVoting {
     /// The highest round of a ballot that this node has seen.
     pub(super) highest_round: u64,
     pub(super) epoch_since: Duration,
+    /// Whether it has followed the log that the roster names. Any other log after that has won against it.
+    pub(super) has_followed_log: bool,
 }
 
 impl Voting {

@@ -56,7 +56,8 @@ impl Voting {
             self.stored.roster.as_ref()?.next_log.as_ref()?,
             &self.gossip.log,
         );
-        (status.voters.is_empty() || status.generation < planned.generation).then_some(planned)
+        let is_behind = status.generation < planned.generation && !self.old.has_followed_log;
+        (status.voters.is_empty() || is_behind).then_some(planned)
     }
 
     /// Returns whether the old voting is in force, or would be in a cluster that is founded now.
@@ -86,6 +87,7 @@ impl Voting {
     /// Makes the roster name the present log. That drops the old epochs if the log of the switch is replaced, because
     /// their votes lack its commits.
     pub(crate) fn keep_old_voting_closed(&mut self) {
+        self.old.has_followed_log |= self.log.is_some() && self.log == self.gossip.log.current;
         let roster = self.stored.roster.as_ref();
         if let Some(log) = self
             .log

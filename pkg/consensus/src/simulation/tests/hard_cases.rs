@@ -121,9 +121,45 @@ fn loss_of_most_volumes_is_noticed_and_needs_a_new_log() {
 }
 
 #[test]
+fn stray_log_yields_to_a_larger_one_whatever_its_age_and_generation() {
+    for (foundings, do_disks_fail) in [(1, false), (2, false), (1, true)] {
+        with_machines("abca", async |cluster| {
+            cluster.isolate(&[3]);
+            cluster.form().await;
+            let larger = cluster.node(0).status().log;
+            for _ in 0..foundings {
+                cluster.found(3, -1);
+                wait(2_000).await;
+            }
+            (0..3).for_each(|it| cluster.machine(it).volume.lock().is_broken = do_disks_fail);
+            wait(15_000).await;
+            cluster.world.lock().cuts.clear();
+            wait(3_000).await;
+            cluster.heal();
+            wait(RECOVERY_MS).await;
+            assert!(cluster.statuses().iter().all(|it| it.1.log == larger));
+        });
+    }
+}
+
+#[test]
+fn replaced_log_does_not_return_with_its_voters() {
+    with_machines("abc", async |cluster| {
+        cluster.form().await;
+        cluster.isolate(&[2]);
+        wait(7_000).await;
+        cluster.found(2, 1);
+        let successor = cluster.node(2).status().log;
+        cluster.heal();
+        wait(RECOVERY_MS).await;
+        assert!(cluster.statuses().iter().all(|it| it.1.log == successor));
+    });
+}
+
+#[test]
 fn older_of_two_logs_stays() {
-    with_machines("abcab", async |cluster| {
-        cluster.isolate(&[3, 4]);
+    with_machines("abcabc", async |cluster| {
+        cluster.isolate(&[3, 4, 5]);
         cluster.form().await;
         let older = cluster.node(0).status().log;
         cluster.found(3, 1);
@@ -133,8 +169,8 @@ fn older_of_two_logs_stays() {
             .expect_commits("two logs meet", FAILOVER_MS, &[])
             .await;
         assert_eq!(
-            (cluster.node(3).status().log, cluster.voters()),
-            (older, cluster.all())
+            (cluster.node(3).status().log, cluster.voters().len()),
+            (older, 5)
         );
     });
 }
