@@ -50,7 +50,7 @@ pub struct Voting {
     last_reached: BTreeMap<NodeId, Duration>,
     pub(crate) horizon_ms: i64,
     /// Since when it has had a quorum, or has had none.
-    quorum_changed: Duration,
+    pub(crate) quorum_changed: Duration,
     pub(crate) outbox: Vec<(NodeId, Heartbeat)>,
     pub(crate) now: Duration,
     pub(crate) now_ms: i64,

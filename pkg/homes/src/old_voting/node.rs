@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::agreement::{Acceptor, Proposal};
 use super::{Roster, SampleBound};
-use crate::voting::{Heartbeat, Status, Voting};
+use crate::limits::RETURN_TIME;
+use crate::voting::{Heartbeat, Phase, Status, Voting};
 
 /// The state of a node as a proposer of rosters.
 #[derive(Debug, Default)]
@@ -73,6 +74,15 @@ impl Voting {
         peer.proven_epoch < self.view.epoch() && voters.any(|id| *id == self.own.id)
     }
 
+    /// Returns whether its voters may only be restarting. A stray node must not undo the switch meanwhile.
+    fn awaits_quorum(&self) -> bool {
+        let since = match self.gossip.phase {
+            Phase::Joining => Duration::ZERO,
+            _ => self.quorum_changed,
+        };
+        self.now < since + RETURN_TIME
+    }
+
     fn adopt_if_better(&mut self, roster: Option<Roster>, has_quorum: bool) {
         let Some(roster) = roster else { return };
         let is_better = match &self.stored.roster {
@@ -87,7 +97,9 @@ impl Voting {
             Some(own) if self.own.is_generator => {
                 let own_rank = (self.voters.len(), Reverse(own.origin));
                 let rank = (roster.current.voters.len(), Reverse(roster.origin));
-                has_quorum && (!self.status.has_quorum || own_rank < rank)
+                let is_outranked = !self.voters.is_empty() && own_rank < rank;
+                let stands = self.status.has_quorum || own.is_closed() && self.awaits_quorum();
+                has_quorum && (!stands || is_outranked)
             }
             Some(_) | None => true,
         };

@@ -315,3 +315,20 @@ fn roster_of_a_log_gives_an_old_release_no_voter_that_runs_or_can_be_forgotten()
         }
     }
 }
+
+#[test]
+fn log_without_a_quorum_waits_for_its_voters_before_it_yields_to_a_smaller_roster() {
+    for (seconds, stays) in [(30, true), (80, false)] {
+        let mut cluster = Cluster::of_generators(0, 3);
+        (cluster.starts_on_old_voting, cluster.forgets) = (true, true);
+        cluster.join(true);
+        cluster.split(&[true, true, true, false]);
+        cluster.run(6 * SECOND);
+        (1..3).for_each(|it| cluster.nodes[it].voting = None);
+        cluster.run(3 * SECOND);
+        assert_eq!(cluster.quorums(), [false, true]);
+        cluster.cuts.clear();
+        cluster.run(seconds * SECOND);
+        assert_eq!(cluster.nodes[0].view.log.is_some(), stays);
+    }
+}
