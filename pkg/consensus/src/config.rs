@@ -19,7 +19,9 @@ pub(crate) const MAX_VOTERS: usize = 5;
 /// The number of voters below which absent ones keep their seats.
 pub(crate) const MIN_VOTERS: usize = 3;
 
-/// The time between heartbeats, between attempts of a proposal, and between reviews of voters and log size.
+/// The time between heartbeats, and between pings. They cross zones even in an idle cluster.
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
+/// The time between attempts of a proposal, and between reviews of voters and log size.
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// The silence after which a voter suspects its leader, if round trips are fast.
 pub(crate) const SILENCE: Duration = Duration::from_secs(2);
@@ -74,7 +76,7 @@ pub(crate) fn reserved_bytes(table_bytes: usize) -> u64 {
 pub(crate) fn raft_config() -> openraft::Config {
     let (tick, lease) = (TICK.as_millis() as u64, LEASE.as_millis() as u64);
     openraft::Config {
-        heartbeat_interval: tick,
+        heartbeat_interval: HEARTBEAT_INTERVAL.as_millis() as u64,
         election_timeout_min: 2 * tick,
         election_timeout_max: lease,
         install_snapshot_timeout: CALL_TIMEOUT.as_millis() as u64,

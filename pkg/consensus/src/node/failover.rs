@@ -8,7 +8,7 @@ use openraft::raft::TransferLeaderRequest;
 use openraft::type_config::TypeConfigExt as _;
 
 use super::Replica;
-use crate::config::{LEASE, TICK};
+use crate::config::{HEARTBEAT_INTERVAL, LEASE};
 use crate::host::Host;
 use crate::raft_types::{NO_REPLICA, Types, Vote};
 use crate::wire::{Call, Request};
@@ -17,7 +17,7 @@ impl<H: Host> Replica<H> {
     /// Pings the leader as long as that calls, so a removed replica becomes quiet. It never returns.
     pub(super) async fn ping_leader(&self) {
         loop {
-            let pause = Types::<H>::sleep(TICK);
+            let pause = Types::<H>::sleep(HEARTBEAT_INTERVAL);
             let is_called = self.network.detector.lock().is_called();
             if is_called && let Some((_, name)) = self.leader().filter(|it| it.0 != self.id) {
                 let ping = Request {

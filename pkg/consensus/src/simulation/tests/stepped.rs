@@ -277,3 +277,14 @@ fn cloned_volume_is_a_new_replica() {
     let [a, b] = ["a", "b"].map(|it| nodes.logs[it].announcement().replica.unwrap());
     assert_ne!(a, b);
 }
+
+#[test]
+fn idle_log_makes_five_calls_a_second_for_each_follower() {
+    let mut nodes = Nodes::founded(&["a", "b", "c"]);
+    nodes.wait(3_000);
+    let leader = nodes.logs["a"].status().leader.clone().unwrap();
+    let before = nodes.simulation.calls(&leader);
+    nodes.wait(10_000);
+    let calls = nodes.simulation.calls(&leader) - before;
+    assert!(calls <= 110, "{calls}");
+}
