@@ -288,6 +288,34 @@ fn two_generators_need_each_other_once_the_witness_has_restarted() {
 }
 
 #[test]
+fn two_of_four_generators_restart_with_their_witness_and_three_without_it() {
+    for (crashed, started) in [(&[0, 1, 2, 3][..], 2), (&[0, 1, 2, 3, 4], 3)] {
+        with_cluster("ababC", async |cluster| {
+            cluster.crash(crashed).await;
+            (0..started).for_each(|it| cluster.start(it));
+            cluster
+                .expect_commits("restart of four", RECOVERY_MS, &[])
+                .await;
+        });
+    }
+}
+
+#[test]
+fn failover_needs_no_gossip() {
+    for layout in ["abC", "abcabc"] {
+        with_cluster(layout, async |cluster| {
+            cluster.cut(&[Gossip], &cluster.all(), &cluster.all());
+            cluster.expect_commits("no gossip", SMOOTH_MS, &[]).await;
+            cluster.crash(&[cluster.leader()]).await;
+            cluster
+                .expect_commits("failover without gossip", FAILOVER_MS, &[])
+                .await;
+            assert!(cluster.statuses().iter().all(|it| !it.1.is_lost));
+        });
+    }
+}
+
+#[test]
 fn witness_can_restart_as_planned_while_one_of_two_generators_is_down() {
     with_cluster("abC", async |cluster| {
         cluster.crash(&[1]).await;
