@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use node_client::{CallError, Connection, NodeClient, Purpose};
 use parking_lot::Mutex;
-use placement::Member;
+use placement::{Member, Placement};
 use ring::RingView;
 use server::{DeclaredRouter, NodeAuthentication};
 use tokio::time::Instant;
@@ -35,12 +35,23 @@ const RECONNECT_AFTER: Duration = Duration::from_secs(5);
 /// A time that no call reaches, because the log cancels it earlier. A node without calls for so long is forgotten.
 const IDLE_TIME: Duration = Duration::from_secs(10 * 60);
 
+/// The number of remembered addresses from which those that gossip has dropped are forgotten.
+const MAX_ADDRESSES: usize = 4096;
+
 /// Makes the calls of the log to other nodes.
 #[derive(Debug)]
 pub(super) struct LogTransport {
     ring: RingView,
     client: NodeClient,
     links: Mutex<HashMap<Arc<str>, Arc<Link>>>,
+    addresses: Mutex<Addresses>,
+}
+
+/// The nodes that gossip has listed. After a long outage of gossip, an election needs some that were never called.
+#[derive(Debug, Default)]
+struct Addresses {
+    last: Arc<Placement>,
+    members: HashMap<Arc<str>, Member>,
 }
 
 /// The connection to one process.
@@ -59,6 +70,7 @@ impl LogTransport {
             ring,
             client,
             links,
+            addresses: Mutex::default(),
         }
     }
 
@@ -67,9 +79,9 @@ impl LogTransport {
         let (placement, now) = (self.ring.placement(), Instant::now());
         let mut links = self.links.lock();
         let known = links.get(to);
-        let listed = placement.index_of(to).and_then(|it| placement.member(it));
-        // A voter that answers keeps its seat even if gossip has dropped it.
-        let member = listed.or(known.map(|it| &it.member))?;
+        let mut addresses = self.addresses.lock();
+        addresses.update(placement);
+        let member = addresses.members.get(to)?;
         if let Some(link) = known.filter(|it| bytes < SNAPSHOT_BYTES && it.begin_call(member, now))
         {
             return Some(Arc::clone(link));
@@ -96,6 +108,21 @@ impl Transport for LogTransport {
             let link = link.ok_or_else(|| io::Error::other("the node is not in the ring"))?;
             link.call(request).await.map_err(io::Error::other)
         })
+    }
+}
+
+impl Addresses {
+    fn update(&mut self, placement: Arc<Placement>) {
+        if Arc::ptr_eq(&self.last, &placement) {
+            return;
+        }
+        if self.members.len() >= MAX_ADDRESSES {
+            self.members.clear();
+        }
+        for member in placement.members() {
+            self.members.insert(Arc::clone(&member.id), member.clone());
+        }
+        self.last = placement;
     }
 }
 
@@ -201,6 +228,15 @@ mod tests {
             );
             seen.push(link);
         }
+    }
+
+    #[tokio::test]
+    async fn node_that_gossip_has_dropped_can_get_its_first_call() {
+        let (listener, group) = (listener(), ShutdownGroup::default());
+        let transport = transport(&listener, &NodeAuthenticationConfig::default(), &group);
+        assert!(transport.link("other", 0).is_none());
+        transport.ring.update(Vec::new());
+        assert!(transport.link("d", 0).is_some());
     }
 
     #[tokio::test]
