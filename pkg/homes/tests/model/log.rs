@@ -70,14 +70,17 @@ fn on_log(mut scenario: Scenario) -> Scenario {
 }
 
 fn scenarios() -> Vec<Scenario> {
-    let is_about_votes = |name: &str| {
-        ["epoch", "voter", "seat", "slow copy"]
-            .iter()
-            .any(|it| name.contains(it))
-    };
-    let shared = crate::scenarios()
-        .into_iter()
-        .filter(|it| !is_about_votes(it.name));
+    // These are about votes, or have too many states on the log. Smaller ones follow.
+    let skipped = [
+        "epoch",
+        "voter",
+        "seat",
+        "slow copy",
+        "replaced home",
+        "increments",
+    ];
+    let mut shared = crate::scenarios();
+    shared.retain(|scenario| !skipped.iter().any(|it| scenario.name.contains(it)));
     // C has the present copy, and B the one before.
     let stale_copy = [
         misses(A, B),
@@ -85,10 +88,31 @@ fn scenarios() -> Vec<Scenario> {
         Collect(A),
         DrainWithCut(0b011),
     ];
+    let crashed = [Crash(C), Learn(A), Learn(B)];
     let own = [
+        lossless(running(
+            "replaced home",
+            &[misses(C, A)],
+            &[
+                once(misses(B, A)),
+                once(Collect(A)),
+                once(Push(A)),
+                FailedCall,
+            ],
+        )),
+        lossless(running(
+            "home that returns",
+            &[misses(C, A), misses(B, A)],
+            &[once(Collect(A)), any_tick(1)],
+        )),
+        lossless(running(
+            "increments",
+            &[Push(C)],
+            &[FailedCall, once(Tick(C, 1)), anywhere(Restart)],
+        )),
         continuing(running(
-            "crash of both others",
-            &[Crash(C), Learn(A), Learn(B)],
+            "crash of most",
+            &crashed,
             &[
                 OneOf(vec![Crash(A), Crash(B)]),
                 once(Collect(A)),
@@ -97,23 +121,17 @@ fn scenarios() -> Vec<Scenario> {
         )),
         running(
             "crash of all",
-            &[Collect(A)],
-            &[
-                once(Crash(A)),
-                once(Crash(B)),
-                once(Crash(C)),
-                once(Push(B)),
-            ],
+            &[&crashed[..], &[Collect(A)]].concat(),
+            &[once(Crash(A)), once(Crash(B)), once(Push(A))],
         ),
-        lossless(running(
+        continuing(running(
             "late commits",
             &[Collect(A)],
             &[
                 FailedCall,
-                FailedCall,
                 once(Tick(A, 1)),
                 once(Collect(A)),
-                once(Restart(A)),
+                once(Kill(A)),
             ],
         )),
         continuing(running(
@@ -124,7 +142,7 @@ fn scenarios() -> Vec<Scenario> {
         running(
             "deletion",
             &stale_copy,
-            &[anywhere(Delete), once(Crash(A)), once(Push(A))],
+            &[anywhere(Delete), OneOf(vec![Crash(A), Push(A)]), FailedCall],
         ),
         running(
             "expiry",
@@ -134,12 +152,12 @@ fn scenarios() -> Vec<Scenario> {
         running(
             "lost log",
             &[],
-            &[
-                once(LoseLog),
-                once(Collect(A)),
-                OneOf(vec![Kill(A), Restart(A)]),
-                once(Push(B)),
-            ],
+            &[once(LoseLog), once(Collect(A)), once(Tick(A, 1))],
+        ),
+        running(
+            "lost log and home",
+            &[Kill(A)],
+            &[once(LoseLog), once(Push(B))],
         ),
     ];
     let switched = [Switch(C), Learn(A), Learn(B), Learn(C)];
@@ -177,12 +195,16 @@ fn scenarios() -> Vec<Scenario> {
             &[&[misses(A, B)][..], &switched, &[DrainWithCut(0b011)]].concat(),
             &[
                 OneOf(vec![Delete(A), Expire, LoseLog]),
-                once(Crash(A)),
-                once(Push(A)),
+                OneOf(vec![Crash(A), Push(A)]),
             ],
         ),
     ];
-    shared.chain(own).map(on_log).chain(switch).collect()
+    shared
+        .into_iter()
+        .chain(own)
+        .map(on_log)
+        .chain(switch)
+        .collect()
 }
 
 #[test]
@@ -210,7 +232,11 @@ fn planted_bugs_are_found() {
         (Bug::NoTimeInRecord, "unchanged tenant", TimestampsOverlap),
         (Bug::NoFirstTerm, "deletion", Revived),
         (Bug::NoFirstTerm, "expiry", Revived),
-        (Bug::HorizonWithoutLead, "lost log", TimestampsOverlap),
+        (
+            Bug::HorizonWithoutLead,
+            "lost log and home",
+            TimestampsOverlap,
+        ),
         (Bug::ImportNeverEnds, "end after the switch", Revived),
         (
             Bug::OldTermAccepted,

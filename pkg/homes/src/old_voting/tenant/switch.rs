@@ -114,7 +114,11 @@ impl Step<'_> {
         let last = home.state();
         let mut ended =
             std::mem::replace(&mut home.tenure, Tenure::begin(term, Some(last.clone())));
-        ended.shared = last.mark.version.number;
+        // The first commit frees the old term, and may have no samples. So the new term answers for unwritten spans.
+        if let Some(first) = home.tenure.states.first_mut() {
+            first.spans = ended.unwritten_spans();
+        }
+        (ended.shared, ended.written_spans) = (last.mark.version.number, last.spans);
         (home.old, home.epoch, home.published) = (None, view.epoch(), Version::default());
         home.round
             .take_if(|round| !round.has_samples && !home.has_ended);
