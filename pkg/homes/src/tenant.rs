@@ -46,6 +46,8 @@ pub struct Tenant {
     pub(crate) role: Role,
     pub(crate) vote: Vote,
     copy: Option<StoredCopy>,
+    /// The home that has not been told yet that its copy is deleted.
+    deleted_copy_of: Option<NodeId>,
     /// The ended terms of this generator, oldest first, until it knows what their successors have.
     tenures: Vec<Tenure>,
     pub(crate) outgoing: Outgoing,
@@ -113,7 +115,11 @@ impl Tenant {
 
     /// Returns whether it does more for the tenant than to remember its promises.
     pub fn is_involved(&self) -> bool {
-        self.role != Role::Helper || self.has_counts() || self.is_invited || self.ending.is_some()
+        self.role != Role::Helper
+            || self.has_counts()
+            || self.is_invited
+            || self.ending.is_some()
+            || self.deleted_copy_of.is_some()
     }
 
     /// Returns whether it can be deleted: no other generator relies on its promises any more.
@@ -160,7 +166,10 @@ impl Tenant {
 
     /// Deletes everything but its votes and its role as the home.
     pub fn delete_counts(&mut self) {
-        let Self { role, vote, .. } = std::mem::take(self);
+        let Self {
+            role, vote, copy, ..
+        } = std::mem::take(self);
+        self.deleted_copy_of = copy.map(|it| it.source.0);
         // The generator keeps its memory, so others still rely on these promises.
         self.vote = vote;
         if let Role::Home(_) = role {
@@ -206,6 +215,7 @@ impl<'a> Step<'a> {
     /// Does what is due.
     pub fn tick(&mut self) {
         self.expire_copy();
+        self.report_deleted_copy();
         self.advance_ending();
         self.advance();
         self.send_increments();
@@ -245,6 +255,10 @@ impl<'a> Step<'a> {
             Kind::Mark(mark) => self.answer_mark(sender, mark),
             Kind::Forget(version) => {
                 self.forget_copy_before(version);
+                // A home gets this from a holder that has deleted its copy.
+                if let Role::Home(home) = &mut self.tenant.role {
+                    home.copy_at = Duration::ZERO;
+                }
                 self.reply(Outcome::Accepted)
             }
             Kind::Increments(counts) => self.answer_increments(sender, counts, false, is_unfit),

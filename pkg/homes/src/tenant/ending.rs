@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus::Operation;
 
 use super::Step;
-use crate::limits::RETRY_PAUSE;
+use crate::limits::{PATIENCE, RETRY_PAUSE, SILENCE};
 
 /// An end that the log has not confirmed. Until it has, this generator does not claim the tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -15,6 +15,7 @@ pub(super) struct Ending {
     pub(super) number: u64,
     /// When the record is read. Never, while a command is in progress.
     read_at: Duration,
+    started: Duration,
 }
 
 impl Step<'_> {
@@ -27,6 +28,7 @@ impl Step<'_> {
                 until_ms: earlier.map_or(until_ms, |it| it.until_ms.max(until_ms)),
                 number: self.host.next_number(),
                 read_at: Duration::ZERO,
+                started: self.now,
             });
             self.advance_ending();
         }
@@ -64,6 +66,9 @@ impl Step<'_> {
         if must_end {
             self.host
                 .propose(record.term, Operation::Delete(()), ending.number);
+        } else if record.home.is_some() && is_earlier && self.now < ending.started + 2 * SILENCE {
+            // A home that has just failed still counts as working.
+            ending.read_at = self.now + PATIENCE;
         } else {
             self.tenant.ending = None;
         }

@@ -10,7 +10,7 @@ use super::{Role, Step, Tenant};
 use crate::NodeId;
 use crate::host::Need;
 use crate::limits::{COPY_LIFETIME, PATIENCE, RETRY_PAUSE};
-use crate::messages::{Answer, Mark, Outcome, State, Version};
+use crate::messages::{Answer, Kind, Mark, Outcome, State, Ticket, Version};
 
 /// The promises of a generator about a tenant. It must remember them for as long as it has the same memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ pub struct Vote {
 pub(crate) struct StoredCopy {
     pub(crate) state: State,
     /// The id and incarnation of that home.
-    source: (NodeId, Option<u64>),
+    pub(super) source: (NodeId, Option<u64>),
     expires: Duration,
 }
 
@@ -213,6 +213,15 @@ impl Step<'_> {
         self.tenant
             .copy
             .take_if(|copy| copy.state.mark.version < version);
+    }
+
+    /// Tells a home that its copy was deleted here. It would not send an unchanged state again for minutes.
+    pub(super) fn report_deleted_copy(&mut self) {
+        if let Some(home) = self.tenant.deleted_copy_of.take()
+            && self.view.log.is_some()
+        {
+            self.send(&home, Kind::Forget(Version::default()), Ticket::None);
+        }
     }
 
     /// Frees an old copy, unless it waits for the next home.
