@@ -29,6 +29,8 @@ pub(crate) const SILENCE: Duration = Duration::from_secs(2);
 pub(crate) const LEASE: Duration = Duration::from_secs(8);
 /// The time between a generator's proposals for each node of the cluster, up to a tick. It bounds the leader's calls.
 pub(crate) const PACE: Duration = Duration::from_millis(1);
+/// The time between proposals, and between their attempts, while the proposer or the leader is short of CPU.
+pub(crate) const SLOW_PACE: Duration = Duration::from_secs(1);
 /// The number of hours for which the table keeps an unused record. All replicas need the same.
 pub(crate) const RECORD_HOURS: u64 = 24;
 /// The timeout of calls and proposals. It is long because they wait for disks, and no failover waits for it.

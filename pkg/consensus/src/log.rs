@@ -36,6 +36,7 @@ pub(crate) struct Shared {
     /// Wakes the supervisor of the replica, after a change of the log or a stop.
     pub(crate) changed: Notify,
     is_stopping: AtomicBool,
+    pub(crate) is_short_of_cpu: AtomicBool,
 }
 
 impl Log {
@@ -61,6 +62,13 @@ impl Log {
     /// Sets the generators and distributors that gossip knows, including this node.
     pub fn set_members(&self, members: Arc<[Member]>) {
         self.shared.discovery.lock().members = members;
+    }
+
+    /// Sets whether the process is short of CPU. Then it proposes less often, and as the leader asks all others to.
+    pub fn set_short_of_cpu(&self, is_short: bool) {
+        self.shared
+            .is_short_of_cpu
+            .store(is_short, Ordering::Relaxed);
     }
 
     /// Returns what the node must gossip.
@@ -137,6 +145,7 @@ impl Shared {
             answered: Notify::new(),
             changed: Notify::new(),
             is_stopping: AtomicBool::new(false),
+            is_short_of_cpu: AtomicBool::new(false),
         })
     }
 

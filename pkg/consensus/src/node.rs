@@ -9,6 +9,7 @@ mod voters;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use std::{io, mem};
 
@@ -41,6 +42,7 @@ pub(crate) struct Node<H: Host> {
     replica: Mutex<Option<Arc<Replica<H>>>>,
     /// The leader that has committed the last proposal.
     last_leader: Mutex<Option<String>>,
+    is_leader_short_of_cpu: AtomicBool,
     /// The size of each generator's proposal that this leader is committing, in bytes.
     committing: Mutex<BTreeMap<String, usize>>,
 }
@@ -59,6 +61,7 @@ impl<H: Host> Node<H> {
             host,
             replica: Mutex::default(),
             last_leader: Mutex::default(),
+            is_leader_short_of_cpu: AtomicBool::new(false),
             committing: Mutex::default(),
         }
     }

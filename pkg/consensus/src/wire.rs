@@ -64,6 +64,9 @@ pub(crate) struct Response {
     /// The name of the leader that has committed a proposal.
     #[prost(string, tag = "5")]
     pub(crate) leader: String,
+    /// Whether that leader asks for fewer proposals.
+    #[prost(bool, tag = "6")]
+    pub(crate) is_short_of_cpu: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

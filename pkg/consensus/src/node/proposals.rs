@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use openraft::type_config::TypeConfigExt as _;
 use prost::Message as _;
 
 use super::{Node, Replica, random_id};
-use crate::config::{APPEND_BYTES, CALL_TIMEOUT, PACE, TICK};
+use crate::config::{APPEND_BYTES, CALL_TIMEOUT, PACE, SLOW_PACE, TICK};
 use crate::error::ProposeError;
 use crate::gossip::LogIdentity;
 use crate::host::Host;
@@ -48,7 +49,7 @@ impl<H: Host> Node<H> {
                 continue;
             };
             let nodes = shared.discovery.lock().members.len() as u32;
-            let pause = Types::<H>::sleep((PACE * nodes).min(TICK));
+            let pause = Types::<H>::sleep(self.pace((PACE * nodes).min(TICK)));
             let result = match self.log().filter(|it| it.number() == batch.log) {
                 Some(log) => self.propose(log, batch.commands).await,
                 None => Err(ProposeError::OtherLog),
@@ -59,6 +60,14 @@ impl<H: Host> Node<H> {
                 pause.await;
             }
         }
+    }
+
+    /// Returns the present length of a pause. A proposal of any size costs the leader two calls to each follower, so
+    /// generators with enough CPU would otherwise take all of the leader's.
+    fn pace(&self, usual: Duration) -> Duration {
+        let is_short = self.shared.is_short_of_cpu.load(Ordering::Relaxed)
+            || self.is_leader_short_of_cpu.load(Ordering::Relaxed);
+        if is_short { SLOW_PACE } else { usual }
     }
 
     /// Commits commands to a log, and returns an answer for each once most voters have flushed them.
@@ -87,13 +96,15 @@ impl<H: Host> Node<H> {
                     .or_else(|| idle.pop_front())
                     .map(|to| self.attempt(log, to, encoded.clone())),
             );
-            let mut pause = pin!(Types::<H>::sleep(TICK));
+            let mut pause = pin!(Types::<H>::sleep(self.pace(TICK)));
             loop {
                 match Types::<H>::select2(attempts.next(), &mut pause).await {
                     Select2::First(Some((_, Some(response))))
                         if response.answers.len() == proposal.commands.len() =>
                     {
                         *self.last_leader.lock() = Some(response.leader);
+                        self.is_leader_short_of_cpu
+                            .store(response.is_short_of_cpu, Ordering::Relaxed);
                         return Ok(response.answers);
                     }
                     Select2::First(Some((failed, _))) => idle.push_back(failed),
@@ -131,6 +142,7 @@ impl<H: Host> Node<H> {
         Some(Response {
             is_accepted: true,
             answers: written.data,
+            is_short_of_cpu: self.shared.is_short_of_cpu.load(Ordering::Relaxed),
             leader: self.shared.config.name.clone(),
             ..Response::default()
         })

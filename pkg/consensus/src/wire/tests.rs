@@ -139,6 +139,7 @@ fn calls_and_gossip_match_their_fixture() {
         position: Some(id(4)),
         answers,
         leader: "a".to_owned(),
+        is_short_of_cpu: false,
     };
     let founding = Founding {
         log: LOG,

@@ -132,6 +132,9 @@ impl Voter {
         gossip.phase = *self.0.phase.lock();
         gossip.is_retiring = self.0.is_retiring.load(Ordering::Relaxed);
         gossip.log = self.log_status(&view);
+        if let Some(log) = self.log() {
+            log.set_short_of_cpu(self.throttle().is_on());
+        }
         let due = self.step(now, |voting| {
             self.tick_old_voting(voting, gossip, observation.is_switch_requested, now);
             let due = voting.tick(gossip);
