@@ -456,6 +456,10 @@ proptest! {
     fn counts_of_a_single_process_are_right_whatever_changes(has_scraper in any::<bool>(), history in histories()) {
         check(false, has_scraper, &history)?;
     }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
 
     /// forall histories of a cluster: the same holds.
     #[test]

@@ -46,6 +46,8 @@ pub(super) struct Options {
     pub(super) has_topic: bool,
     /// Whether generators write usage to a store.
     pub(super) has_usage: bool,
+    /// Whether generators know the distributors. Otherwise they vote like nodes with both roles.
+    pub(super) has_witnesses: bool,
     pub(super) zones: usize,
     /// The `home_generator` of both tenants, or empty.
     pub(super) pin: &'static str,
@@ -60,6 +62,7 @@ impl Default for Options {
             has_scraper: false,
             has_topic: false,
             has_usage: false,
+            has_witnesses: true,
             zones: 1,
             pin: "",
         }
@@ -99,6 +102,10 @@ pub(super) struct Cluster {
     /// The distributors that clients use.
     pub(super) entries: Vec<usize>,
     pub(super) loss_percent: u64,
+    /// The additional delay of each request and each answer.
+    pub(super) delay_ms: u64,
+    /// The calls and bytes of all generators apart from the log, while they are counted.
+    pub(super) traffic: Option<(u64, u64)>,
     /// The number of requests about tenants that each node has received.
     pub(super) requests: [usize; NODES],
     /// The size of the largest series in a whole copy, or of the largest frame of a patch.
@@ -165,6 +172,8 @@ impl Cluster {
             connected_ms: BTreeMap::new(),
             entries: vec![0],
             loss_percent: 0,
+            delay_ms: 0,
+            traffic: None,
             requests: [0; NODES],
             largest_copy_bytes: 0,
             destination: Destination::default(),
@@ -288,7 +297,8 @@ impl Cluster {
             .iter()
             .flat_map(|from| started.iter().map(move |to| (*from, *to)));
         for (from, to) in pairs.filter(|(from, to)| from != to) {
-            if self.random(0..100) >= percent || self.nodes[to].is_frozen {
+            let is_hidden = !self.options.has_witnesses && !GENERATORS.contains(&from);
+            if self.random(0..100) >= percent || is_hidden || self.nodes[to].is_frozen {
                 continue;
             }
             let sender = self.nodes[from].process.as_ref().unwrap();

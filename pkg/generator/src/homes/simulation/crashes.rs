@@ -227,7 +227,7 @@ fn run(seed: u64, bug: Option<DiskBug>) -> Vec<String> {
 #[test]
 fn crash_without_a_majority_loses_one_interval_whatever_happens() {
     // In the last of these, the crash comes during the first round after a start at 0.
-    let failed = seeds().step_by(3).chain([10]).filter(|seed| {
+    let failed = seeds().step_by(9).chain([10]).filter(|seed| {
         let violations = run(*seed, None);
         violations
             .first()

@@ -170,6 +170,10 @@ impl Destination {
         self.drops().count()
     }
 
+    pub(super) fn has_reset(&self, tenant: &TenantId) -> bool {
+        self.drops().any(|(before, _)| before.tenant == *tenant)
+    }
+
     /// Describes the falls to a value that Prometheus would count a second time.
     pub(super) fn falls(&self, has_event_time: bool) -> impl Iterator<Item = String> {
         // A zero sample is lost if the home fails between its copy and its samples. Then all counts are new.

@@ -240,7 +240,7 @@ impl Cluster {
         self.pick(&[leader.unwrap_or(other), other])
     }
 
-    fn lose_volume(&mut self, number: usize) {
+    pub(super) fn lose_volume(&mut self, number: usize) {
         self.crash(number, self.now_ms);
         self.note("loss of the volume of", number);
         self.replicas.lose_volume(&self.nodes[number].id);

@@ -49,6 +49,15 @@ enum Exchange {
 }
 
 impl Exchange {
+    fn bytes(&self) -> usize {
+        let json = |heartbeat| serde_json::to_vec(heartbeat).unwrap().len();
+        match self {
+            Self::Tenants(call, answer) => call.message.iter().chain(answer).map(Bytes::len).sum(),
+            Self::Heartbeat(both) => json(&both.0) + both.1.as_ref().map_or(0, json),
+            Self::Records(..) => 0,
+        }
+    }
+
     fn work_us(&self) -> u64 {
         match self {
             Self::Tenants(call, _) => cpu::work_us(call),
@@ -78,7 +87,7 @@ impl Cluster {
         let connected_ms = self.connected_ms.get(&(from, to)).filter(|_| from != to);
         let connected_ms = connected_ms.copied().unwrap_or(0);
         let leaves_ms = self.work(from, || exchange.work_us());
-        let arrives_ms = Some(leaves_ms.max(connected_ms) + self.random(0..60));
+        let arrives_ms = Some(leaves_ms.max(connected_ms) + self.delay_ms + self.random(0..60));
         self.calls.push(InFlight {
             from: (from, self.nodes[from].running().unwrap().member.incarnation),
             to,
@@ -154,6 +163,10 @@ impl Cluster {
             return;
         };
         trace::enter(self.now_ms, Some(from.0));
+        if let Some((calls, bytes)) = &mut self.traffic {
+            *calls += 1;
+            *bytes += exchange.bytes() as u64;
+        }
         let mut failure = Failure {
             reason: String::new(),
             is_refused,
@@ -192,10 +205,14 @@ impl Cluster {
         };
         let arrives = self.random(0..100) >= loss_percent / 2;
         let is_open = self.passes(Traffic::Answers, call.to, call.from.0);
-        let returns = is_open && arrives && self.random(0..100) >= loss_percent;
+        let mut returns = is_open && arrives && self.random(0..100) >= loss_percent;
         // Mostly the connection of a lost call is reset, otherwise it times out.
         if returns || is_open && self.random(0..10) > 0 {
-            call.ends_ms = self.now_ms + self.random(0..60);
+            let timeout_ms = call.ends_ms;
+            call.ends_ms = self.now_ms + self.delay_ms + self.random(0..60);
+            if self.delay_ms > 0 && call.ends_ms > timeout_ms {
+                (call.ends_ms, returns) = (timeout_ms, false);
+            }
         }
         trace::enter(self.now_ms, Some(call.to));
         let node = &self.nodes[call.to];
@@ -268,6 +285,7 @@ impl Cluster {
         answer.takes_patches &= self.options.bug.is_none();
         match self.options.bug {
             Some(Bug::StartsWithoutTheState) => answer.state = None,
+            Some(Bug::ForgetsTheLastSampleTime | Bug::IgnoresMarks) => answer.mark = None,
             Some(Bug::ForgetsTheAncestry) if !answer.ancestry.is_empty() => answer.memory = 0,
             _ => {}
         }
@@ -297,6 +315,7 @@ impl Cluster {
 
     fn spoil_state(&self, state: &mut TenantState) {
         match self.options.bug {
+            Some(Bug::IgnoresMarks) => state.epoch = 0,
             Some(Bug::ForgetsPositions) => state.positions.clear(),
             Some(Bug::ForgetsRecentPushes) => state.pushes.clear(),
             Some(Bug::ForgetsTheLastSampleTime) => {

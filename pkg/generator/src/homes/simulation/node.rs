@@ -104,6 +104,12 @@ impl Node {
             zone: options.zone(self.number).to_string().into(),
             ..member(self.number)
         };
+        let path = self.directory.join("votes.json");
+        if options.bug == Some(Bug::DoesNotWaitAfterARestart)
+            && let Ok(votes) = std::fs::read_to_string(&path)
+        {
+            std::fs::write(path, votes.replace("marked_by", "forgotten")).unwrap();
+        }
         let own = homes::Identity {
             id: member.id.to_string(),
             incarnation: member.incarnation,

@@ -112,8 +112,10 @@ impl Cluster {
         // A replica has a thread of its own, but each call waits once in the queue of its receiver.
         let backlog_ms = GENERATORS.map(|it| self.backlog_ms(it)).fold(0, u64::max);
         // A call has two messages.
-        self.replicas
-            .set_network(DELAY_MS + backlog_ms / 2, self.loss_percent / 2);
+        self.replicas.set_network(
+            DELAY_MS + self.delay_ms + backlog_ms / 2,
+            self.loss_percent / 2,
+        );
     }
 
     /// Returns the voters, as the first running generator knows them.
@@ -181,16 +183,10 @@ impl Cluster {
 
     fn spoil_record(&self, record: &mut Record) {
         match (self.options.bug, &mut record.confirmed) {
-            (Some(Bug::ForgetsTheLastSampleTime | Bug::TrustsTheTimeInTheBody), _) => {
-                record.last_sample_ms = 0
-            }
-            (Some(Bug::IgnoresCommits), confirmed) => *confirmed = None,
+            (Some(Bug::TrustsTheTimeInTheBody), _) => record.last_sample_ms = 0,
             (Some(Bug::IgnoresDeletions), _) => record.first_term = 0,
             (Some(Bug::IgnoresReservations), Some(it)) => {
                 it.collection.reserved_ms = it.collection.reserved_ms.min(1);
-            }
-            (Some(Bug::DoesNotWaitAfterARestart), Some(it)) => {
-                (it.writer, it.collection.holder) = (record.home.clone().unwrap_or_default(), None);
             }
             _ => {}
         }

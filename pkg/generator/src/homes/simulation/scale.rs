@@ -427,7 +427,9 @@ fn measure(generators: usize, tenants: usize) -> [Measurement; 3] {
     let seats = cluster.seats();
     let [worker, voter] =
         [false, true].map(|seat| seats.iter().position(|it| *it == seat).unwrap());
+    cluster.push_spans();
     let at_rest = cluster.measure(None);
+    tracing::info!(target: "summary", leader = ?at_rest.leader, voter = ?at_rest.voter, worker = ?at_rest.worker);
     assert!(at_rest.requests.iter().all(|it| *it == 1), "a copy");
 
     let orders: Vec<_> = cluster.tenants.iter().map(|it| cluster.order(it)).collect();
@@ -465,7 +467,7 @@ fn measure(generators: usize, tenants: usize) -> [Measurement; 3] {
     assert_eq!(destination.violations, [""; 0]);
     assert_eq!(
         (destination.spans(), destination.resets()),
-        (3 * tenants as u64, 0)
+        (4 * tenants as u64, 0)
     );
     assert!(destination.longest_gap_ms(cluster.ticks * TICK_MS) <= (TICKS + 20) * TICK_MS);
     [at_rest, of_worker, of_voter]

@@ -120,7 +120,7 @@ impl Scenario {
 
     fn protocol(self, seed: u64, bug: Option<Bug>) -> Protocol {
         let usual = match (self, bug) {
-            (_, Some(Bug::ForgetsSampleBounds)) => Protocol::OldVoting,
+            (_, Some(bug)) => bug.protocol(),
             (Self::FailedSwitch, _) => Protocol::Switch,
             (
                 Self::PowerFailure
@@ -130,8 +130,7 @@ impl Scenario {
                 | Self::LostWitness
                 | Self::Deletion,
                 _,
-            )
-            | (_, Some(_)) => Protocol::Log,
+            ) => Protocol::Log,
             _ if super::RARE_ON_OLD_VOTING.contains(&seed) => Protocol::OldVoting,
             _ => Protocol::of(seed),
         };
@@ -180,6 +179,7 @@ pub(super) fn simulate(
         has_topic,
         protocol: scenario.protocol(seed, bug),
         has_usage: false,
+        has_witnesses: true,
         series_limit: if variant % 4 == 1 && !scenario.may_reset() {
             SERIES_LIMIT
         } else {
