@@ -8,7 +8,9 @@ use super::faults::RETURN_MS;
 use super::node::COLLECTION_INTERVAL_MS;
 
 /// The number of series, without overflow series, of tenants in runs with a limit. They send more span names.
-const SERIES_LIMIT: u64 = 3;
+/// The reserve is as large, and must fit the service's total. Otherwise idle series end to make room, which only the
+/// simulation of changes models.
+const SERIES_LIMIT: u64 = 5;
 
 /// How long planned changes can hold a tenant that is fed by Kafka. Each of three moves it twice, and its time stands
 /// for three seconds after each move.
