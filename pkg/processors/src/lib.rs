@@ -90,7 +90,7 @@ pub struct Tables {
     pub(crate) hosts: Option<TableId>,
     /// Requests, failures and their durations.
     pub requests: Option<TableId>,
-    /// What earlier pushes have shown about the requests in that table.
+    /// The state that classifies nested requests across pushes, for that table.
     pub(crate) nesting: Option<Arc<Nesting>>,
     /// The gauge that is 1 for each problem.
     pub problems: Option<TableId>,

@@ -69,7 +69,7 @@ pub struct RegistryStats {
     pub updates_overflowed: u64,
 }
 
-/// What a label set takes of the limits, unless it belongs to overflow series.
+/// The cost of a label set against the limits, unless it belongs to overflow series.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Charge {
     pub(crate) series: u64,

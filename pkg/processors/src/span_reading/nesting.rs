@@ -19,7 +19,7 @@ const MAX_SERVICES: usize = 3_584;
 /// The time after which inner spans without outer ones become requests, in milliseconds.
 const LONE_MS: u64 = 2 * 60_000;
 
-/// What earlier pushes of a tenant have shown. A push locks it once.
+/// The state that classifies nested spans across the pushes of a tenant. A push locks it once.
 #[derive(Debug, Default)]
 pub(crate) struct Nesting(Mutex<Known>);
 

@@ -59,7 +59,7 @@ struct Account {
     failures: u64,
     others: u64,
     histograms: u64,
-    /// What totals take in addition to `size`.
+    /// The room that totals take in addition to `size`.
     borrowed: u64,
     excess: u64,
 }

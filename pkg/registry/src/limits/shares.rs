@@ -1,4 +1,4 @@
-//! What each service has of a tenant's series, over all tables.
+//! Each service's share of a tenant's series, over all tables.
 
 use std::collections::HashMap;
 

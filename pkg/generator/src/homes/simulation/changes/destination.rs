@@ -24,7 +24,7 @@ pub(super) enum Quantity {
     /// The requests and the failed requests of the service graph.
     Requests,
     Failures,
-    /// The same of the processor `requests`.
+    /// The requests and the failed requests of the processor `requests`.
     Served,
     ServedFailures,
 }
