@@ -96,6 +96,8 @@ pub(super) struct Cluster {
     pub(super) is_sending: bool,
     /// The number of spans of each tenant and span name that generators with homes have got.
     pub(super) sent: BTreeMap<(TenantId, String), u64>,
+    /// For a tenant that has had two homes at once, the span names that had samples before.
+    pub(super) names_before_a_split: BTreeMap<TenantId, BTreeSet<String>>,
     pub(super) scraper: Scraper,
     pub(super) topic: Topic,
     /// A push that a home has applied, which a client may repeat. Only in scenarios without failures.
@@ -143,6 +145,7 @@ impl Cluster {
                 .map(|name| TenantId::parse(&format!("{name}-{seed}")).unwrap()),
             is_sending: false,
             sent: BTreeMap::new(),
+            names_before_a_split: BTreeMap::new(),
             scraper: Scraper::default(),
             topic: Topic::default(),
             repeatable: None,
@@ -236,6 +239,9 @@ impl Cluster {
                 self.scrape();
             }
             self.move_calls();
+            if self.options.series_limit > 0 {
+                self.record_splits();
+            }
             // The spools are read in any order.
             let first = self.random(0..self.nodes.len() as u64) as usize;
             for node in self.nodes[first..].iter().chain(&self.nodes[..first]) {
@@ -367,6 +373,19 @@ impl Cluster {
             .filter(|number| self.nodes[*number].accepting().is_some())
             .filter(|number| self.passes(Traffic::Requests, distributor, *number))
             .collect()
+    }
+
+    /// Records the series of each tenant whose replaced home does not know of its successor yet.
+    fn record_splits(&mut self) {
+        for tenant in &self.tenants {
+            let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+            let instances = processes.filter_map(|it| it.homes.as_ref()?.tenants.get(tenant));
+            if instances.filter(|it| it.is_home()).count() > 1 {
+                let names = self.destination.series_of(tenant).map(|it| it.0.to_owned());
+                let entry = self.names_before_a_split.entry(tenant.clone());
+                entry.or_insert_with(|| names.collect());
+            }
+        }
     }
 
     /// Pushes a span for each tenant.
