@@ -121,7 +121,8 @@ impl Verdict {
             true => {
                 "That needs recent spans of it, and the setting separate_environments.".to_owned()
             }
-            false => format!("Choose one of: {}.", listed(&self.environments)),
+            // The names are whole, so that they can be pasted into a command.
+            false => format!("Choose one of: {}.", self.environments.join(", ")),
         };
         let is_unknown =
             self.state != State::Unavailable && self.environments.iter().all(|it| it != name);

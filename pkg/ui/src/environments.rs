@@ -17,11 +17,14 @@ pub fn condition(name: &str) -> String {
         escaped.push(char);
     }
     let pattern = quoted(&format!(r"\s*{escaped}\s*"));
-    let mut cases = Vec::from(ATTRIBUTES.map(|key| format!("resource.{key} =~ {pattern}")));
-    if name.parse::<i64>().is_ok_and(|it| it.to_string() == name) {
-        cases.extend(ATTRIBUTES.map(|key| format!("resource.{key} = {name}")));
-    }
-    format!("({})", cases.join(" || "))
+    let is_integer = name.parse::<i64>().is_ok_and(|it| it.to_string() == name);
+    let [current, former] = ATTRIBUTES.map(|key| match is_integer {
+        true => format!("(resource.{key} =~ {pattern} || resource.{key} = {name})"),
+        false => format!("resource.{key} =~ {pattern}"),
+    });
+    // As in series, the former spelling counts only if the current one names no environment.
+    let key = ATTRIBUTES[0];
+    format!(r#"({current} || ((resource.{key} = nil || resource.{key} =~ "\\s*") && {former}))"#)
 }
 
 /// Renders links to a page in each environment, and the hint if some are judged together.
@@ -35,6 +38,8 @@ pub(crate) fn choice(frame: &Frame, page: Page, verdict: &Verdict) -> Markup {
         }
     };
     let unknown = selected.and_then(|name| verdict.unknown_environment(name));
+    let shorten = |text: String, name: &String| text.replace(name, &shortened(name));
+    let unknown = unknown.map(|text| verdict.environments.iter().fold(text, shorten));
     html! {
         div #environments data-live {
             @if selected.is_some() || !verdict.environments.is_empty() {
@@ -53,13 +58,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn condition_covers_padded_text_and_integers() {
-        assert!(condition("eu.1").ends_with(r#".environment =~ "\\s*eu\\.1\\s*")"#));
-        assert!(condition("42").ends_with(".environment = 42)"));
+    fn condition_covers_padded_text_and_integers_and_prefers_the_current_spelling() {
+        let short = |name| {
+            let text = condition(name).replace("resource.deployment.environment.name", "NEW");
+            text.replace("resource.deployment.environment", "OLD")
+        };
+        assert_eq!(
+            short("eu.1"),
+            r#"(NEW =~ "\\s*eu\\.1\\s*" || ((NEW = nil || NEW =~ "\\s*") && OLD =~ "\\s*eu\\.1\\s*"))"#
+        );
+        assert_eq!(
+            short("42"),
+            r#"((NEW =~ "\\s*42\\s*" || NEW = 42) || ((NEW = nil || NEW =~ "\\s*") && (OLD =~ "\\s*42\\s*" || OLD = 42)))"#
+        );
     }
 
     #[test]
-    fn long_names_are_whole_only_in_links() {
+    fn long_names_are_whole_only_in_links_and_for_commands() {
         let frame = Frame {
             environment: Some("ü".repeat(100)),
             ..Frame::default()
@@ -73,5 +88,7 @@ mod tests {
         let html = choice(&frame, Page::Map, &verdict).into_string();
         assert!(html.contains(&"%C3%BC".repeat(200)), "{html}");
         assert!(!html.contains(&"ü".repeat(33)), "{html}");
+        let message = verdict.unknown_environment("other").unwrap();
+        assert!(message.contains(&"ü".repeat(200)), "{message}");
     }
 }
