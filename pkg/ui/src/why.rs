@@ -205,7 +205,9 @@ pub fn page(frame: &Frame, subject: &Subject, findings: Option<&Findings>) -> St
                 @if subject.until_ms.is_some() { "Why was " } @else { "Why is " }
                 @if service.is_empty() { "everything" }
                 @else { a href=(frame.link("/service").with("name", service)) { bdi { (service) } } }
-                " " (subject.kind.name()) "?"
+                " " (subject.kind.name())
+                @if let Some(name) = &frame.environment { " in " bdi { (api::environments::shortened(name)) } }
+                "?"
             }
             p {
                 @if let Some(until_ms) = subject.until_ms {
@@ -367,5 +369,28 @@ fn request_for(period: (u64, u64)) -> Request {
     Request {
         period: Some(period),
         ..Request::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heading_names_the_environment() {
+        let frame = Frame {
+            environment: Some("<staging>".to_owned()),
+            ..Frame::default()
+        };
+        let subject = Subject {
+            service: "payments".to_owned(),
+            kind: ProblemKind::Down,
+            since_ms: 0,
+            until_ms: None,
+            evidence: None,
+            is_notice: false,
+        };
+        let html = page(&frame, &subject, None);
+        assert!(html.contains(" in <bdi>&lt;staging&gt;</bdi>?"), "{html}");
     }
 }
