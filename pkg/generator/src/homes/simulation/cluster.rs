@@ -97,7 +97,9 @@ pub(super) struct Cluster {
     /// The number of spans of each tenant and span name that generators with homes have got.
     pub(super) sent: BTreeMap<(TenantId, String), u64>,
     /// For a tenant that has had two homes at once, the span names that had samples before.
-    pub(super) names_before_a_split: BTreeMap<TenantId, BTreeSet<String>>,
+    names_before_a_split: BTreeMap<TenantId, BTreeSet<String>>,
+    /// For its other names, the number of spans that were sent until it had one home again.
+    pub(super) sent_in_a_split: BTreeMap<(TenantId, String), u64>,
     pub(super) scraper: Scraper,
     pub(super) topic: Topic,
     /// A push that a home has applied, which a client may repeat. Only in scenarios without failures.
@@ -146,6 +148,7 @@ impl Cluster {
             is_sending: false,
             sent: BTreeMap::new(),
             names_before_a_split: BTreeMap::new(),
+            sent_in_a_split: BTreeMap::new(),
             scraper: Scraper::default(),
             topic: Topic::default(),
             repeatable: None,
@@ -238,10 +241,10 @@ impl Cluster {
                 self.push();
                 self.scrape();
             }
+            // A split can end with these calls, or begin.
+            self.record_splits();
             self.move_calls();
-            if self.options.series_limit > 0 {
-                self.record_splits();
-            }
+            self.record_splits();
             // The spools are read in any order.
             let first = self.random(0..self.nodes.len() as u64) as usize;
             for node in self.nodes[first..].iter().chain(&self.nodes[..first]) {
@@ -377,13 +380,19 @@ impl Cluster {
 
     /// Records the series of each tenant whose replaced home does not know of its successor yet.
     fn record_splits(&mut self) {
+        if self.options.series_limit == 0 {
+            return;
+        }
         for tenant in &self.tenants {
             let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
             let instances = processes.filter_map(|it| it.homes.as_ref()?.tenants.get(tenant));
             if instances.filter(|it| it.is_home()).count() > 1 {
                 let names = self.destination.series_of(tenant).map(|it| it.0.to_owned());
                 let entry = self.names_before_a_split.entry(tenant.clone());
-                entry.or_insert_with(|| names.collect());
+                let shared = entry.or_insert_with(|| names.collect());
+                let mut sent = self.sent.clone();
+                sent.retain(|(of, name), _| of == tenant && !shared.contains(name));
+                self.sent_in_a_split.extend(sent);
             }
         }
     }

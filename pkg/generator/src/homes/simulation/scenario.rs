@@ -418,11 +418,11 @@ impl Cluster {
             if series.len() as u64 > SERIES_LIMIT {
                 violations.push(format!("{tenant} has the series {series:?}"));
             }
-            // Two homes can give the last free place to different names. Each then counts the other's in the total.
-            let agreed = self.names_before_a_split.get(tenant);
             for (name, counted) in series {
-                let missing = self.sent[&(tenant.clone(), name.to_owned())].saturating_sub(counted);
-                if missing > lost && agreed.is_none_or(|names| names.contains(name)) {
+                let key = (tenant.clone(), name.to_owned());
+                let missing = self.sent[&key].saturating_sub(counted);
+                // Two homes can give the last free place to different names. Each then counts the other's in the total.
+                if missing > lost + self.sent_in_a_split.get(&key).unwrap_or(&0) {
                     violations.push(format!(
                         "{missing} spans of {tenant} {name} are in the overflow series"
                     ));
