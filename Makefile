@@ -122,8 +122,8 @@ tools: test-tools $(VENV)/.lint-installed $(LINT)/node_modules/.installed ## Get
 	@$(FETCH) cargo-audit cargo-deny shellcheck
 	@$(FETCH) actionlint || true
 
-# Test slots. Busy tests take two (.config/nextest.toml).
-TEST_THREADS ?= $(shell echo $$((2 * $(CPUS) + 4)))
+# Test slots. Busy tests take two (.config/nextest.toml). The slow tests wait less, so fewer of them fill the CPUs.
+TEST_THREADS ?= $(shell echo $$((2 * $(CPUS) + $(if $(filter full,$(TEST_PROFILE)),4,6))))
 TEST_PROFILE := default
 # Includes what plain `cargo test` leaves out: targets with `test = false`, and ignored tests except for measurements.
 ALL_TESTS    := --workspace --lib --bins --tests --run-ignored all --filterset 'not test(/_with_the_tenants_of_a_file$$/)'
