@@ -91,6 +91,7 @@ fn leaving_node_transfers_more_waiting_spans_than_fit_into_a_message() -> anyhow
         let hosts = network.add_hosts(["n1", "n2"])?;
         let config = ClusterConfig::seeded_by(&[&hosts[0], &hosts[1]]).with(
             "server: {grpc_server_max_recv_msg_size: 1MiB}
+shutdown_deadline: 2m
 overrides: {defaults: {metrics_generator: {processor: {service_graphs: {wait: 10m}}}}}",
         )?;
         let mut nodes = Vec::new();

@@ -40,8 +40,8 @@ pub(crate) struct StopLimits {
     pub(crate) whole: Duration,
 }
 
-/// Time limit for moving service-graph edges to other generators.
-const EDGE_TRANSFER_LIMIT: Duration = Duration::from_secs(5);
+/// Time for moving service-graph edges to other generators, if the deadline is near.
+const EDGE_TRANSFER_TIME: Duration = Duration::from_secs(5);
 
 /// Time limit for other generators to confirm the last copies and increments, and to get this one's last votes.
 const LAST_CALLS_LIMIT: Duration = Duration::from_secs(15);
@@ -161,12 +161,11 @@ impl Process {
 
     /// Sends waiting spans and the last counts to other generators.
     async fn make_last_calls(&self, tasks: &ClusterTasks, before_closing: impl Fn() -> Duration) {
-        // The intake is closed, so no new edges are added.
-        tasks
-            .edge_rebalancer
-            .move_all(before_closing().min(EDGE_TRANSFER_LIMIT))
-            .await;
-        let patience = LAST_CALLS_LIMIT.min(before_closing() / 4);
+        let left = before_closing();
+        let patience = LAST_CALLS_LIMIT.min(left / 4);
+        // The intake is closed, so no new edges are added. Most of the time is kept for the last samples.
+        let for_edges = EDGE_TRANSFER_TIME.clamp(left / 3, left / 2);
+        tasks.edge_rebalancer.move_all(for_edges).await;
         if timeout(
             before_closing(),
             tasks.home_calls.stop(self.is_permanent(), patience),

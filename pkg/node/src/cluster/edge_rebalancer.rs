@@ -5,6 +5,7 @@
 //! (half an edge) until the other one arrives.
 
 mod schedule;
+mod stall;
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -19,11 +20,12 @@ use model::{TenantId, TraceTokens};
 use overrides::Overrides;
 use placement::{Member, MemberIndex};
 use telemetry::{Expected as _, LogThrottle, error_chain};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use self::schedule::{ROUND_INTERVAL, Schedule};
+use self::stall::stalled_or_expired;
 use super::Cluster;
 use crate::shutdown_group::ShutdownGroup;
 
@@ -66,6 +68,8 @@ pub struct EdgeRebalancer {
     overrides: Overrides,
     /// Held during a transfer, so that a shutdown waits for the transfer before it.
     transfer_lock: Arc<Mutex<()>>,
+    /// Changes whenever another generator confirms edges.
+    confirmations: watch::Sender<()>,
     rejection_log: Arc<LogThrottle>,
 }
 
@@ -83,6 +87,7 @@ impl EdgeRebalancer {
             generator,
             overrides,
             transfer_lock: Arc::default(),
+            confirmations: watch::Sender::new(()),
             rejection_log: Arc::new(LogThrottle::new(REJECTION_LOG_INTERVAL)),
         };
         let (moves, shutdown) = (rebalancer.clone(), background.shutdown.clone());
@@ -100,17 +105,23 @@ impl EdgeRebalancer {
         rebalancer
     }
 
-    /// Moves edges that other generators own, for at most `within`.
+    /// Moves edges that other generators own, as long as they confirm them and for at most `within`.
     pub async fn move_all(&self, within: Duration) {
         let enough = Shutdown::new();
         let mut moving = pin!(self.move_foreign_edges(self.generator.tenants(), &enough));
-        if timeout(within, &mut moving).await.is_err() {
+        let is_complete = tokio::select! {
+            biased;
+            () = &mut moving => true,
+            () = stalled_or_expired(self.confirmations.subscribe(), within) => false,
+        };
+        if !is_complete {
             // Dropping the future would lose the edges on their way. It ends by itself and puts them back.
             enough.trigger();
             moving.await;
             tracing::warn!(
                 "not all spans that wait for their counterpart were moved to another generator in \
-                 time; the others stay here for the next start"
+                 time; the others stay here for the next start; if all generators work but are busy, raise \
+                 shutdown_deadline"
             );
         }
     }
@@ -249,6 +260,9 @@ impl EdgeRebalancer {
                 responses = self.cluster.clients.transfer_edges(&batch.owner, parts) => responses,
                 () = too_late => break,
             };
+            if responses.iter().any(Result::is_ok) {
+                self.confirmations.send_replace(());
+            }
             let mut responses = responses.into_iter();
             batch.parts.retain_mut(|part| match responses.next() {
                 Some(Ok(_)) => false,
