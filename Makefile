@@ -122,8 +122,8 @@ tools: test-tools $(VENV)/.lint-installed $(LINT)/node_modules/.installed ## Get
 	@$(FETCH) cargo-audit cargo-deny shellcheck
 	@$(FETCH) actionlint || true
 
-# Test slots. Busy tests take two (.config/nextest.toml). The slow tests wait less, so fewer of them fill the CPUs.
-TEST_THREADS ?= $(shell echo $$((2 * $(CPUS) + $(if $(filter full,$(TEST_PROFILE)),4,6))))
+# Test slots. Busy tests take two (.config/nextest.toml).
+TEST_THREADS ?= $(shell echo $$((2 * $(CPUS) + 4)))
 TEST_PROFILE := default
 # Includes what plain `cargo test` leaves out: targets with `test = false`, and ignored tests except for measurements.
 ALL_TESTS    := --workspace --lib --bins --tests --run-ignored all --filterset 'not test(/_with_the_tenants_of_a_file$$/)'
@@ -170,8 +170,6 @@ test-full: full-test-tools test-programs doc ## Run all tests with a random SEED
 CI_STEPS := fmt-check lint links deny audit clippy layout test
 
 ci: export CI := true
-# CI machines can be slow, and the slow tests take CPU time from nodes on purpose. Only a failing test waits this long.
-ci test-full: export SPANMILL_TEST_PATIENCE ?= 120
 ci: ## Run all checks that a change must pass: exactly what CI runs.
 	@for step in $(CI_STEPS); do \
 	  printf '\n== %s (%d s since the start)\n' "$$step" "$$SECONDS"; \

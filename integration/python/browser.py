@@ -21,7 +21,7 @@ from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_play
 
 from legibility import check_links
 
-PATIENCE_MS = 1000 * int(os.environ.get("SPANMILL_TEST_PATIENCE", "60"))
+PATIENCE_MS = 1000 * int(os.environ.get("SPANMILL_TEST_PATIENCE", "120"))
 PHONE_WIDTH = 360
 # Shorter than the timeouts of the harness and of nextest, which cannot say where a script waits.
 DEADLINE_SECONDS = 450

@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 TOOLS = Path(os.environ.get("SPANMILL_TOOLS", REPOSITORY / "target/tools"))
-PATIENCE = int(os.environ.get("SPANMILL_TEST_PATIENCE", "60"))
+PATIENCE = int(os.environ.get("SPANMILL_TEST_PATIENCE", "120"))
 # An address of the test's own network other than loopback, from the range for benchmarks (RFC 2544).
 OUTSIDE = "198.18.0.1"
 

@@ -21,7 +21,7 @@ from oidc_provider import Provider
 
 SPANMILL, PROXY_PROGRAM, PROXY, NGINX_PROGRAM, NGINX = sys.argv[1:]
 GUIDE = (Path(__file__).parents[2] / "docs/operators/single-sign-on.md").read_text()
-PATIENCE = int(os.environ.get("SPANMILL_TEST_PATIENCE", "60"))
+PATIENCE = int(os.environ.get("SPANMILL_TEST_PATIENCE", "120"))
 SITE = f"http://{NGINX}"
 PAGE = f"{SITE}/tenants?a=1&b=x%26y"
 PROVIDER = Provider()

@@ -9,11 +9,12 @@ const VARIABLE: &str = "SPANMILL_TEST_PATIENCE";
 
 /// Returns the timeout for each condition that a test waits for.
 ///
-/// The default of 60 seconds is long, because only failing tests wait for that time.
+/// The default must exceed spanmill's own waits, such as the minute after an outage of Kafka. Only failing tests
+/// wait this long.
 #[must_use]
 pub fn test_timeout() -> Duration {
     let seconds = std::env::var(VARIABLE).ok().and_then(|s| s.parse().ok());
-    Duration::from_secs(seconds.unwrap_or(60))
+    Duration::from_secs(seconds.unwrap_or(120))
 }
 
 /// Does the same as [`eventually`], but blocks the thread. It is for steps of the kernel, which take

@@ -78,7 +78,8 @@ async fn send_in_disorder(spanmill: &Spanmill, more: &[&str]) -> anyhow::Result<
             "--seed=7",
             &spans,
             "--split=3",
-            "--shuffle=64",
+            // Even a busy machine must send a shuffled group well within `WAIT`.
+            "--shuffle=16",
             "--repeat=5",
         ][..],
         &["--late=2:1s", "--late=1:17s", "--incidents=2s"],

@@ -28,7 +28,7 @@ SERVICES = ["checkout", "frontend", "inventory", "pricing"]
 SLOW_PARTNER_SECONDS = 0.5
 FAULTS = Path("faults")
 # Longer than in other tests, because a wait can include a hang, or the start of a JVM with its agent.
-PATIENCE = 3 * int(os.environ.get("SPANMILL_TEST_PATIENCE", "60"))
+PATIENCE = 3 * int(os.environ.get("SPANMILL_TEST_PATIENCE", "120"))
 
 
 def wait_until(is_done: Callable[[], bool], describe: Callable[[], str]) -> None:

@@ -148,7 +148,7 @@ fn spans(traces: std::ops::Range<u64>, side: Side) -> String {
 
 async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let patience = std::env::var("SPANMILL_TEST_PATIENCE").ok();
-    let patience = patience.map_or(60, |seconds| seconds.parse().unwrap());
+    let patience = patience.map_or(120, |seconds| seconds.parse().unwrap());
     let begin = Instant::now();
     while !holds().await {
         assert!(begin.elapsed() < Duration::from_secs(patience), "{what}");
