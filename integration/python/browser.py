@@ -80,7 +80,9 @@ def visitor(browser: Browser, origin: str, rejections=(), **options) -> Iterator
     def check_message(message):
         # The check of responses reports these with more details.
         is_rejection = message.text.startswith("Failed to load resource: the server responded")
-        if not is_rejection:
+        # Chromium applies `autofocus` when it draws a frame. Unlike a person, a script can type before that.
+        typed_early = message.text.startswith("Autofocus processing was blocked because a document already")
+        if not (is_rejection or typed_early):
             problems.append(f"{message.page and message.page.url} logged: {message.text}")
 
     context.on("request", check_request)
