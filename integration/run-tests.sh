@@ -15,6 +15,8 @@ if [ -n "${CI:-}" ]; then
   cargo nextest run "$@" 2>&1 | tee "$output" || status=$?
   # A CI system may keep only the end of the output, and the logs of a failed test are long.
   [ "$status" -eq 0 ] || grep -a -m 2 -A 4 -E '^ *Error: |panicked at' "$output" | cut -c 1-300 || true
+  # A Python traceback has its reason at the end.
+  [ "$status" -eq 0 ] || grep -a -m 2 -A 2 -E '^ *[A-Za-z_.]+Error: ' "$output" | cut -c 1-300 || true
   exit "$status"
 fi
 
