@@ -74,7 +74,7 @@ struct Limit {
     collection_tokens: f64,
     request_tokens: f64,
     spill_tokens: f64,
-    /// The times since work was last postponed, and since the delay was last above its target.
+    /// The times since work was last postponed, and since the delay last reached [`START_DELAY`].
     since_postponed: Duration,
     since_delayed: Duration,
 }
@@ -93,7 +93,9 @@ impl Throttle {
             + limit.pushed_bytes / PUSH_BYTES_PER_TOKEN;
         limit.refill(elapsed, delay, min_rate);
         limit.pushed_bytes *= (-elapsed.as_secs_f64()).exp();
-        if state.average_delay > limit.target_delay() {
+        // A burst of collections can pass the target in every interval, even with enough CPU. A lasting delay above
+        // the target lowers the rate, so postponed work keeps throttling on.
+        if state.average_delay >= START_DELAY {
             limit.since_delayed = Duration::ZERO;
         }
         // The target must pass the delay by some margin, or the rate would hardly grow.
@@ -266,6 +268,21 @@ mod tests {
             };
             assert_eq!([100, 400, 400].map(&mut tick), [false, false, true]);
             assert!((0..60_000 / gap_ms).any(|_| !tick(gap_ms)), "{tenants}");
+        }
+    }
+
+    #[test]
+    fn only_bursts_that_would_begin_throttling_keep_it_on() {
+        for (late_ticks, want) in [(1, false), (2, true)] {
+            let (throttle, mut now) = (Throttle::default(), Instant::now());
+            let mut tick = |gap_ms| {
+                now += Duration::from_millis(gap_ms);
+                throttle.note_tick(now);
+                throttle.is_on()
+            };
+            assert_eq!([100, 400, 400].map(&mut tick), [false, false, true]);
+            let mut gaps_ms = (5..100).map(|it| if it % 20 < late_ticks { 300 } else { 100 });
+            assert_eq!(gaps_ms.all(tick), want, "{late_ticks}");
         }
     }
 

@@ -26,6 +26,8 @@ const FILE_US: u64 = 4_000;
 const TENANTS_PER_GENERATOR: usize = 50;
 const SHORTAGE_MS: u64 = 60_000;
 const RECOVERY_MS: u64 = 60_000;
+/// With this seed, many collections of one generator are due together.
+const SEED_WITH_BURSTS: u64 = 987_981_683;
 
 /// The CPU of a generator, and its loops.
 #[derive(Debug, Default)]
@@ -244,6 +246,7 @@ fn starve(seed: u64, bug: Option<Bug>) -> Vec<String> {
 fn all_tenants_get_samples_whatever_happens_to_the_cpu() {
     let failed = super::seeds()
         .step_by(35)
+        .chain([SEED_WITH_BURSTS])
         .filter_map(|seed| Some((seed, starve(seed, None).into_iter().next()?)));
     assert_eq!(Vec::from_iter(failed), []);
 }
