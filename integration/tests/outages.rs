@@ -236,9 +236,10 @@ impl Comparison<'_> {
     }
 
     async fn values(&self, metric: &str) -> anyhow::Result<Vec<(Labels, u64)>> {
-        let selector = format!("{metric}{{tenant='{}'}}", self.tenant);
+        // Includes series that have ended: the limit evicts those of the scanner once they are idle for two minutes.
+        let query = format!("last_over_time({metric}{{tenant='{}'}}[1h])", self.tenant);
         let mut values = Vec::new();
-        for series in self.prometheus.query(&selector, None).await? {
+        for series in self.prometheus.query(&query, None).await? {
             let (_, value) = *series.values.last().context("no value")?;
             values.push((series.labels, value as u64));
         }
