@@ -178,11 +178,19 @@ fn destination_has_the_same_series_with_one_three_and_six_generators() -> anyhow
 fn requests_of_a_large_tenant_are_not_split_if_it_needs_no_complete_traces() -> anyhow::Result<()> {
     const RECEIVED: &str = "spanmill_generator_spans_received_total";
     const TRACES: u64 = 5_000;
+    // A tenant is large by its CPU time. These filters match nothing, but make a single request cost enough. Otherwise
+    // the test would need a rate that it does not reach on a busy machine.
+    let filter = "{exclude: {match_type: regex, attributes: [{key: name, value: '[a-z][0-9]'}]}}";
+    let filters = format!(
+        "overrides: {{defaults: {{metrics_generator: {{processor: {{span_metrics: {{filter_policies: [{}]}}}}}}}}}}",
+        [filter; 500].join(", ")
+    );
     Network::run(async |mut network| {
         let [d1, g1, g2, g3] = network.add_hosts(["d1", "g1", "g2", "g3"])?;
         let config = ClusterConfig::seeded_by(&[&d1, &g1])
             .with("{multitenancy_enabled: true, node_authentication: {token: token-of-the-cluster}}")?
-            .with("overrides: {defaults: {metrics_generator: {processors: [span-metrics], ring_size: 3}}}")?;
+            .with("overrides: {defaults: {metrics_generator: {processors: [span-metrics], ring_size: 3}}}")?
+            .with(&filters)?;
         let mut generators = Vec::new();
         for host in [g1, g2, g3] {
             generators.push(Node::start(host, Target::Generator, &config).await?);
