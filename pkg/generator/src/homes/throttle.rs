@@ -19,7 +19,7 @@ const MAX_DELAY: Duration = Duration::from_millis(300);
 /// The average delay at which the rate is steady, and the time in which it rises to [`START_DELAY`] at the lowest rate.
 const TARGET_DELAY: Duration = Duration::from_millis(40);
 const ADAPTATION_TIME: Duration = Duration::from_secs(20);
-/// The time without a delay or postponed work after which throttling ends.
+/// The time without a long delay or postponed work after which throttling ends.
 const CALM_TIME: Duration = Duration::from_secs(5);
 
 /// The lowest rate in tenants per second, and the time in which that rate must serve all tenants. Pushes can cause a
@@ -74,7 +74,7 @@ struct Limit {
     collection_tokens: f64,
     request_tokens: f64,
     spill_tokens: f64,
-    /// The times since work was last postponed, and since the delay last reached [`START_DELAY`].
+    /// The times since work was last postponed, and since the delay was last too long to end throttling.
     since_postponed: Duration,
     since_delayed: Duration,
 }
@@ -93,9 +93,14 @@ impl Throttle {
             + limit.pushed_bytes / PUSH_BYTES_PER_TOKEN;
         limit.refill(elapsed, delay, min_rate);
         limit.pushed_bytes *= (-elapsed.as_secs_f64()).exp();
-        // A burst of collections can pass the target in every interval, even with enough CPU. A lasting delay above
-        // the target lowers the rate, so postponed work keeps throttling on.
-        if state.average_delay >= START_DELAY {
+        // A burst of collections can pass the target in every interval, even with enough CPU. But many long pushes
+        // would raise that delay as soon as they no longer give way.
+        let calm_delay = if limit.pushed_bytes < PUSH_BYTES_PER_TOKEN {
+            START_DELAY
+        } else {
+            limit.target_delay()
+        };
+        if state.average_delay > calm_delay {
             limit.since_delayed = Duration::ZERO;
         }
         // The target must pass the delay by some margin, or the rate would hardly grow.
@@ -272,17 +277,17 @@ mod tests {
     }
 
     #[test]
-    fn only_bursts_that_would_begin_throttling_keep_it_on() {
-        for (late_ticks, want) in [(1, false), (2, true)] {
+    fn short_bursts_keep_throttling_on_only_beside_long_pushes() {
+        for (late_ticks, bytes, want) in [(1, 0, false), (2, 0, true), (1, 1 << 20, true)] {
             let (throttle, mut now) = (Throttle::default(), Instant::now());
             let mut tick = |gap_ms| {
                 now += Duration::from_millis(gap_ms);
                 throttle.note_tick(now);
-                throttle.is_on()
+                throttle.note_push(bytes)
             };
             assert_eq!([100, 400, 400].map(&mut tick), [false, false, true]);
             let mut gaps_ms = (5..100).map(|it| if it % 20 < late_ticks { 300 } else { 100 });
-            assert_eq!(gaps_ms.all(tick), want, "{late_ticks}");
+            assert_eq!(gaps_ms.all(tick), want, "{late_ticks}, {bytes}");
         }
     }
 
