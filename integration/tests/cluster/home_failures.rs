@@ -85,13 +85,42 @@ async fn no_loss(cluster: &Cluster) -> anyhow::Result<u64> {
     Ok(0)
 }
 
+fn restart_killed_home(cluster: &mut Cluster) -> anyhow::Result<()> {
+    // Its spool can have samples that are older than those of its successor.
+    cluster.sink.accept_late_samples();
+    cluster.generators[0].begin()
+}
+
 #[test]
 fn killed_home_costs_one_interval_at_most() -> anyhow::Result<()> {
     home_fails(
         async |cluster, _| cluster.generators[0].kill().await,
-        async |cluster, _| cluster.generators[0].begin(),
+        async |cluster, _| restart_killed_home(cluster),
         Cluster::possibly_lost,
         // It can crash while a copy is on its way.
+        1.5,
+    )
+}
+
+#[test]
+fn killed_home_with_undelivered_samples_resets_no_counter() -> anyhow::Result<()> {
+    home_fails(
+        async |cluster, _| {
+            cluster.sink.take_down();
+            sleep(2 * INTERVAL).await;
+            cluster.generators[0].kill().await?;
+            cluster.sink.bring_up().await
+        },
+        async |cluster, _| {
+            restart_killed_home(cluster)?;
+            eventually("samples in the spool", || async {
+                let log = cluster.generators[0].log();
+                ensure!(log.contains("samples of an earlier process"), "{log}");
+                Ok(())
+            })
+            .await
+        },
+        Cluster::possibly_lost,
         1.5,
     )
 }
@@ -122,7 +151,7 @@ fn home_killed_just_after_a_collection_has_few_possibly_lost_spans() -> anyhow::
             }
             cluster.generators[0].kill().await
         },
-        async |cluster, _| cluster.generators[0].begin(),
+        async |cluster, _| restart_killed_home(cluster),
         Cluster::possibly_lost,
         0.3,
     )

@@ -104,6 +104,8 @@ fn state_above_256_mib_survives_a_crash_and_a_move() -> anyhow::Result<()> {
         has_counted(&cluster, REQUESTS, &cluster.generators).await?;
 
         cluster.generators[0].kill().await?;
+        // Its spool can have samples that are older than those of its successor.
+        cluster.sink.accept_late_samples();
         cluster.wait_for_generators(2).await?;
         has_counted(&cluster, REQUESTS, &cluster.generators[1..]).await?;
         push(&cluster, &names, REQUESTS).await?;
