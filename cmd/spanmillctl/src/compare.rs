@@ -1,5 +1,5 @@
 //! `spanmillctl compare`: runs the same queries on two Prometheus servers and lists the
-//! differences. `docs/get-started/compare.md` describes the method.
+//! differences. `docs/internals/migration-tools.md` describes the method.
 
 use std::collections::BTreeSet;
 

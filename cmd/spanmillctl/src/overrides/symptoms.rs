@@ -30,7 +30,8 @@ impl Symptoms {
             .limits
             .iter()
             .filter(|it| it.state == LimitState::Reached);
-        let mut found = BTreeSet::from_iter(reached.map(|it| format!("at {}", it.setting)));
+        let reached = reached.map(|it| format!("at the limit {}", it.setting));
+        let mut found = BTreeSet::from_iter(reached);
         found.extend(
             condition
                 .harmful_rules
