@@ -163,6 +163,7 @@ impl ApiClient {
         if !status.is_success() {
             let method = request.method.clone();
             return Err(Rejected {
+                route: request.route,
                 method,
                 status,
                 response,

@@ -3,6 +3,7 @@
 mod accounts;
 mod from_0_1;
 mod long_gossip;
+mod new_commands;
 mod settings_reports;
 mod single_process;
 mod zones;

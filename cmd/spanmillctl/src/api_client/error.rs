@@ -4,7 +4,7 @@ use std::fmt;
 
 use reqwest::{Method, StatusCode};
 
-use super::{Response, TOKEN};
+use super::{Response, Route, TOKEN};
 
 /// No connection was made.
 #[derive(Debug, thiserror::Error)]
@@ -19,6 +19,7 @@ pub(super) struct Unreachable {
 /// A response with the status of an error.
 #[derive(Debug, thiserror::Error)]
 pub(super) struct Rejected {
+    pub(super) route: Route,
     pub(super) method: Method,
     pub(super) status: StatusCode,
     pub(super) response: Response,
@@ -36,17 +37,38 @@ impl Rejected {
     fn is_unknown_path(&self) -> bool {
         self.status == StatusCode::NOT_FOUND && self.response.body.trim().is_empty()
     }
+
+    /// Returns whether the server wants a tenant on a path for operators. Version 0.2.0 does that for unknown paths.
+    fn wants_needless_tenant(&self) -> bool {
+        self.route == Route::Operator
+            && self.status == StatusCode::UNAUTHORIZED
+            && self.response.body.contains("no tenant:")
+    }
+
+    /// Returns whether the server does not know a parameter of the query.
+    fn is_unknown_parameter(&self) -> bool {
+        let body = &self.response.body;
+        self.status == StatusCode::BAD_REQUEST
+            && body.contains("query string")
+            && body.contains("unknown field")
+    }
 }
 
 impl fmt::Display for Rejected {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Response { server, path, body } = &self.response;
         let body = body.trim();
-        if self.is_unknown_path() {
+        if self.is_unknown_path() || self.wants_needless_tenant() {
             write!(
                 out,
                 "{server} has no {path}. Possible reasons: this is not the address of spanmill's HTTP API or admin \
                  listener, the server is older than this command, it is not part of a cluster, or it has another role"
+            )
+        } else if self.is_unknown_parameter() {
+            write!(
+                out,
+                "{server} does not know an option of this command, so it is probably older. Upgrade the server, or \
+                 leave out the option ({body})"
             )
         } else if self.status == StatusCode::UNAUTHORIZED {
             write!(
