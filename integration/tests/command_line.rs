@@ -185,7 +185,12 @@ async fn other_processes_and_hosts_get_no_credential() -> anyhow::Result<()> {
         record.lock().push(headers.contains_key("authorization"));
         (StatusCode::OK, listeners("local"))
     });
+    let no_tenant = (
+        StatusCode::UNAUTHORIZED,
+        "no tenant: send the header X-Scope-OrgID",
+    );
     let named_routes = Router::new()
+        .route("/status/overrides/acme", get(no_tenant))
         .route("/api/v1/listeners", get(listeners("remote")))
         .route(
             "/ready",
@@ -204,8 +209,10 @@ async fn other_processes_and_hosts_get_no_credential() -> anyhow::Result<()> {
         "another process responds there",
     )
     .await?;
+    let advice = "Name spanmill's admin listener";
+    fails(&url, "token", "overrides --tenant acme", advice).await?;
     fails(&url, "token", "ready", "is another host").await?;
-    // The command looks up the tenant before it deletes it.
-    ensure!(*has_credential.lock() == [false, false]);
+    // The first command looks up the tenant before it deletes it.
+    ensure!(*has_credential.lock() == [false, false, false]);
     Ok(())
 }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use api::listeners::{LISTENERS, ListenersResponse, OtherListener};
 use reqwest::Url;
 
-use super::error::{Unreachable, is_misdirected, is_unknown_path};
+use super::error::{Unreachable, is_misdirected, is_not_served, is_unknown_path};
 use super::{ApiClient, Request, Response, Route, without_credentials};
 
 const DEFAULT_API: &str = "http://127.0.0.1:3200";
@@ -69,7 +69,7 @@ impl ApiClient {
         };
         let root = match self.verified_url(&server, other).await {
             Ok(root) => root,
-            Err(problem) if is_unknown_path(&error) => return Err(problem),
+            Err(problem) if is_not_served(&error) => return Err(problem),
             Err(_) => return Err(error),
         };
         match self.send_to(&server.base(&root, request), request).await {

@@ -38,11 +38,13 @@ impl Rejected {
         self.status == StatusCode::NOT_FOUND && self.response.body.trim().is_empty()
     }
 
-    /// Returns whether the server wants a tenant on a path for operators. Version 0.2.0 does that for unknown paths.
-    fn wants_needless_tenant(&self) -> bool {
-        self.route == Route::Operator
-            && self.status == StatusCode::UNAUTHORIZED
-            && self.response.body.contains("no tenant:")
+    /// Returns whether this listener does not serve the request, whatever its credential is.
+    /// A request for operators has no tenant. The HTTP API asks for one if it serves that path only to tenants, and
+    /// version 0.2.0 also if it does not know the path.
+    fn is_not_served(&self) -> bool {
+        let wants_tenant =
+            self.status == StatusCode::UNAUTHORIZED && self.response.body.contains("no tenant:");
+        self.is_unknown_path() || (self.route == Route::Operator && wants_tenant)
     }
 
     /// Returns whether the server does not know a parameter of the query.
@@ -58,7 +60,7 @@ impl fmt::Display for Rejected {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Response { server, path, body } = &self.response;
         let body = body.trim();
-        if self.is_unknown_path() || self.wants_needless_tenant() {
+        if self.is_not_served() {
             write!(
                 out,
                 "{server} has no {path}. Possible reasons: this is not the address of spanmill's HTTP API or admin \
@@ -89,6 +91,11 @@ impl fmt::Display for Rejected {
 /// Returns whether the server has no such path.
 pub(crate) fn is_unknown_path(error: &anyhow::Error) -> bool {
     error.downcast_ref().is_some_and(Rejected::is_unknown_path)
+}
+
+/// Returns whether the listener does not serve the request, whatever its credential is.
+pub(super) fn is_not_served(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(Rejected::is_not_served)
 }
 
 /// Returns whether a request had no effect, and may succeed at another URL of the server.

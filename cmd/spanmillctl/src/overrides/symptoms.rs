@@ -30,6 +30,7 @@ impl Symptoms {
             .limits
             .iter()
             .filter(|it| it.state == LimitState::Reached);
+        // These words are stored in comments, and compared when a rollout continues.
         let reached = reached.map(|it| format!("at the limit {}", it.setting));
         let mut found = BTreeSet::from_iter(reached);
         found.extend(
