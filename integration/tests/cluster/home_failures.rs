@@ -1,5 +1,6 @@
 //! The home of a tenant fails. Another generator continues its counters, and there are never two writers: the
-//! destination reports samples that are out of order, and counters that fall.
+//! destination reports counters that fall, and samples that are out of order. It accepts late samples only after a
+//! killed home has returned.
 
 use std::time::{Duration, Instant};
 

@@ -104,12 +104,12 @@ fn state_above_256_mib_survives_a_crash_and_a_move() -> anyhow::Result<()> {
         has_counted(&cluster, REQUESTS, &cluster.generators).await?;
 
         cluster.generators[0].kill().await?;
-        // Its spool can have samples that are older than those of its successor.
-        cluster.sink.accept_late_samples();
         cluster.wait_for_generators(2).await?;
         has_counted(&cluster, REQUESTS, &cluster.generators[1..]).await?;
         push(&cluster, &names, REQUESTS).await?;
 
+        // The spool of the killed generator can have samples that are older than those of its successor.
+        cluster.sink.accept_late_samples();
         // The successor had the copy. This generator gets the state in the answer to its claim.
         cluster.generators[0].begin()?;
         cluster.wait_for_generators(3).await?;

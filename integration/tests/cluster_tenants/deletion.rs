@@ -110,8 +110,6 @@ fn unreachable_node_completes_the_deletion_when_it_returns() -> anyhow::Result<(
         // One node is stopped and has its series on disk, the other is killed.
         g2.stop().await?;
         g3.kill().await?;
-        // Its spool can have samples that are older than those of its successor.
-        sink.accept_late_samples();
         for node in [&d1, &g1, &g4] {
             node.wait_until_dead("g3").await?;
         }
@@ -143,6 +141,8 @@ fn unreachable_node_completes_the_deletion_when_it_returns() -> anyhow::Result<(
             "silent",
             &format!("ip saddr {from} ip daddr {to} tcp dport 9095"),
         )?;
+        // The spool of the killed generator can have samples that are older than those of its successor.
+        sink.accept_late_samples();
         for node in [&mut g2, &mut g3] {
             node.begin()?;
             node.ready().await?;
