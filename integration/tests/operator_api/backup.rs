@@ -279,6 +279,45 @@ async fn stored_deletion_spares_an_account_that_is_newer() -> anyhow::Result<()>
 }
 
 #[tokio::test]
+async fn lost_store_is_an_error_and_not_an_empty_account() -> anyhow::Result<()> {
+    let (directory, mut config) = (tempfile::tempdir()?, config());
+    let [store, aside] = ["store", "aside"].map(|name| directory.path().join(name));
+    config["overrides"]["user_configurable_overrides"] =
+        json!({"enabled": true, "client": {"local": {"path": store}}});
+    let spanmill = Spanmill::builder()
+        .config(&config.to_string())
+        .start()
+        .await?;
+    let (url, own_url) = (spanmill.admin(""), spanmill.api("/api/overrides"));
+    let own_settings = || client().get(&own_url).header("X-Scope-OrgID", "acme");
+    let [id, _] = issue(&url, "acme").await?;
+    text_of(own_patch(&own_url, &json!({"collection_interval": "20s"}))).await?;
+    control(&url, "tenant suspend hooli").await?;
+
+    fs::rename(&store, &aside)?;
+    fs::create_dir_all(&store)?;
+    for command in [
+        "tenant tokens acme",
+        &format!("tenant revoke-token acme --id {id}"),
+        "tenant resume hooli",
+        "overrides history --tenant acme",
+    ] {
+        let result = control(&url, command).await;
+        let error = result.expect_err(command).to_string();
+        assert!(error.contains("the store is empty"), "{command}: {error}");
+    }
+    expect(own_settings(), 503, "").await?;
+
+    // The process writes usage at any time, so the directory may not be empty.
+    let tenant = model::TenantId::parse("acme")?.directory();
+    fs::rename(aside.join(&tenant), store.join(&tenant))?;
+    assert!(control(&url, "tenant tokens acme").await?.contains(&id));
+    expect(own_settings(), 200, "20s").await?;
+    // A store that lacks only some tenants went back, and must accept their changes again.
+    control(&url, "tenant suspend hooli").await.map(drop)
+}
+
+#[tokio::test]
 async fn deletion_holds_on_a_new_disk() -> anyhow::Result<()> {
     let (store, mut config) = (tempfile::tempdir()?, config());
     config["overrides"]["user_configurable_overrides"]["client"] =

@@ -217,7 +217,19 @@ impl<L: StoredLayer> Follower<L> {
     /// Reads a tenant's object without applying it.
     pub(crate) async fn get(&self, tenant: &TenantId) -> Result<Option<Stored>, StoreError> {
         self.metrics.fetches.inc();
-        let fetched = self.store.get(tenant).await;
+        let fetched = async {
+            let stored = self.store.get(tenant).await?;
+            // Documents stay in force while the store is not mounted, so they must not read as absent.
+            if stored.is_none() && self.version(tenant).is_some() {
+                if self.layer.expects_records() {
+                    Box::pin(self.list()).await?;
+                } else {
+                    Box::pin(self.reject_empty_store()).await?;
+                }
+            }
+            Ok(stored)
+        }
+        .await;
         fetched.inspect_err(|_| _ = self.metrics.fetch_failures.inc())
     }
 
