@@ -318,6 +318,29 @@ async fn lost_store_is_an_error_and_not_an_empty_account() -> anyhow::Result<()>
 }
 
 #[tokio::test]
+async fn log_names_the_tokens_to_revoke_after_a_restore() -> anyhow::Result<()> {
+    let spanmill = Spanmill::builder()
+        .config(&config().to_string())
+        .start()
+        .await?;
+    let url = spanmill.admin("");
+    let mut tokens = Vec::new();
+    for step in ["revoke-token", "rotate-token --overlap 1h"] {
+        let [id, secret] = issue(&url, "acme").await?;
+        control(&url, &format!("tenant {step} acme --id {id}")).await?;
+        tokens.push((id, secret));
+    }
+    let log = spanmill.stop().await?.replace('"', "");
+    for (id, secret) in tokens {
+        for field in ["new_token_id", "old_token_id"] {
+            assert_eq!(log.matches(&format!("{field}={id}")).count(), 1, "{log}");
+        }
+        assert!(!log.contains(&secret), "{log}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn deletion_holds_on_a_new_disk() -> anyhow::Result<()> {
     let (store, mut config) = (tempfile::tempdir()?, config());
     config["overrides"]["user_configurable_overrides"]["client"] =

@@ -197,7 +197,12 @@ async fn tenant_manages_only_tokens_within_its_own_rights() -> anyhow::Result<()
     assert!(page.contains(" by <") && !page.contains("canary"), "{page}");
     operate(&spanmill, "suspend", json!({})).await?;
     expect(in_session(reader), 403, "suspended").await?;
-    assert!(!spanmill.stop().await?.contains(secret));
+    let log = spanmill.stop().await?.replace('"', "");
+    assert!(!log.contains(secret));
+    let id = tokens[2]["id"].as_str().unwrap();
+    for field in ["new_token_id", "old_token_id"] {
+        assert!(log.contains(&format!("{field}={id}")), "{log}");
+    }
     Ok(())
 }
 

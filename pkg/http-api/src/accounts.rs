@@ -77,6 +77,7 @@ impl OperatorApi {
         self.check_roles(tenant, &change, origin).await?;
         let secret = new_token().map_err(Rejection::internal)?;
         let (layer, id, action) = (self.layer.clone(), tenant.clone(), change.name());
+        let old_token_id = change.old_token_id().map(str::to_owned);
         let work = Box::pin(async move {
             let hash = hash_token(&secret);
             layer
@@ -89,6 +90,8 @@ impl OperatorApi {
             credential = origin.credential(),
             peer = origin.peer(),
             action,
+            old_token_id,
+            new_token_id = response.issued.as_ref().map(|it| it.id.as_str()),
             "an operator changed a tenant's account"
         );
         response.warnings.extend(warnings);

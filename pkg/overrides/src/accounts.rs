@@ -89,6 +89,16 @@ impl AccountChange {
         self.action().to_string()
     }
 
+    /// Returns the id of the token that it revokes or rotates. The log needs it, because the history is lost with
+    /// the store, and a restore makes that token valid again.
+    pub fn old_token_id(&self) -> Option<&str> {
+        match self {
+            Self::Rotate(request) => Some(&request.id),
+            Self::Revoke(request) => Some(&request.id),
+            Self::Create(_) | Self::Suspend(_) | Self::Resume(_) | Self::Issue(_) => None,
+        }
+    }
+
     pub(crate) fn action(&self) -> Action {
         match self {
             Self::Create(_) => Action::Create,

@@ -163,6 +163,8 @@ async fn change_token(
             credential = origin.credential(),
             peer = origin.peer(),
             action = change.name(),
+            old_token_id = change.old_token_id(),
+            new_token_id = account.issued.as_ref().map(|it| it.id.as_str()),
             "a tenant changed its tokens"
         );
     }
