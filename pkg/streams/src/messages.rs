@@ -26,7 +26,7 @@ pub struct StreamId {
 /// The position of a record. The epoch is compared first, because a new leader may use offsets again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub struct Position {
-    /// The leader epoch, or 0 if it is unknown.
+    /// The leader epoch plus 1, or 0 if it is unknown.
     #[prost(int32, tag = "1")]
     pub epoch: i32,
     /// The offset in the partition.
