@@ -292,14 +292,15 @@ async fn lost_store_is_an_error_and_not_an_empty_account() -> anyhow::Result<()>
     let own_settings = || client().get(&own_url).header("X-Scope-OrgID", "acme");
     let [id, _] = issue(&url, "acme").await?;
     text_of(own_patch(&own_url, &json!({"collection_interval": "20s"}))).await?;
-    control(&url, "tenant suspend hooli").await?;
+    // It is the first by name, so the process probes the store with its record.
+    control(&url, "tenant suspend abc").await?;
 
     fs::rename(&store, &aside)?;
     fs::create_dir_all(&store)?;
     for command in [
         "tenant tokens acme",
         &format!("tenant revoke-token acme --id {id}"),
-        "tenant resume hooli",
+        "tenant resume abc",
         "overrides history --tenant acme",
     ] {
         let result = control(&url, command).await;
@@ -314,7 +315,7 @@ async fn lost_store_is_an_error_and_not_an_empty_account() -> anyhow::Result<()>
     assert!(control(&url, "tenant tokens acme").await?.contains(&id));
     expect(own_settings(), 200, "20s").await?;
     // A store that lacks only some tenants went back, and must accept their changes again.
-    control(&url, "tenant suspend hooli").await.map(drop)
+    control(&url, "tenant suspend abc").await.map(drop)
 }
 
 #[tokio::test]
@@ -337,6 +338,7 @@ async fn log_names_the_tokens_to_revoke_after_a_restore() -> anyhow::Result<()> 
         }
         assert!(!log.contains(&secret), "{log}");
     }
+    assert_eq!(log.matches("new_token_id=").count(), 3, "{log}");
     Ok(())
 }
 

@@ -220,7 +220,7 @@ impl<L: StoredLayer> Follower<L> {
         let fetched = async {
             let stored = self.store.get(tenant).await?;
             // Documents stay in force while the store is not mounted, so they must not read as absent.
-            if stored.is_none() && self.version(tenant).is_some() {
+            if stored.is_none() && self.known.lock().documents.contains_key(tenant) {
                 if self.layer.expects_records() {
                     Box::pin(self.list()).await?;
                 } else {
