@@ -70,7 +70,7 @@ fn disable_huge_pages() {
 /// Makes the allocator return freed memory to the system at once.
 ///
 /// By default, mimalloc waits a second, and returns memory only if it is used again after that. It
-/// also looks for free memory only every 10,000 slow allocations; this sets 100. Otherwise a process
+/// also looks for free memory only every 10,000 slow allocations; this sets 100, which acts as 1,000. Otherwise a process
 /// would keep the memory of a burst of pushes (docs/internals/adr/0010-mimalloc.md).
 ///
 /// mimalloc reads its options from the environment when a process starts. So this function sets them
