@@ -410,7 +410,10 @@ async fn reloading_the_page_issues_no_further_token() -> anyhow::Result<()> {
             account["tokens"][0]["id"].as_str().unwrap()
         );
     }
-    spanmill.stop().await.map(drop)
+    // A repetition changes nothing, so the log must not name its token as rotated.
+    let log = spanmill.stop().await?;
+    assert_eq!(log.matches("old_token_id=").count(), 1, "{log}");
+    Ok(())
 }
 
 #[tokio::test]

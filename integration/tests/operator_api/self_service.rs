@@ -107,7 +107,9 @@ async fn tenant_manages_only_tokens_within_its_own_rights() -> anyhow::Result<()
             .header("X-Forwarded-User", "sam")
             .header("X-Forwarded-Groups", "acme,hooli")
     };
-    let revoke = |token: &Value| format!("step=revoke&id={}", token["id"].as_str().unwrap());
+    // A revocation is no repetition, although it has the number of an earlier form.
+    let revoke =
+        |token: &Value| format!("step=revoke&request=7&id={}", token["id"].as_str().unwrap());
 
     let first = "step=issue&write=on&request=7&tenant=hooli";
     let page = text_of(in_session(first)).await?;

@@ -85,18 +85,19 @@ impl OperatorApi {
                 .await
         });
         let mut response = self.scheduler.run(OPERATORS, CHANGE, work).await??;
-        tracing::info!(
-            %tenant,
-            credential = origin.credential(),
-            peer = origin.peer(),
-            action,
-            old_token_id,
-            new_token_id = response.issued.as_ref().map(|it| it.id.as_str()),
-            "an operator changed a tenant's account"
-        );
         response.warnings.extend(warnings);
         if request_id.is_some() && response.issued.is_none() {
             response.warnings.push(REPEATED_FORM.to_owned());
+        } else {
+            tracing::info!(
+                %tenant,
+                credential = origin.credential(),
+                peer = origin.peer(),
+                action,
+                old_token_id,
+                new_token_id = response.issued.as_ref().map(|it| it.id.as_str()),
+                "an operator changed a tenant's account"
+            );
         }
         if response.issued.is_some() && self.tenants.authentication().is_none() {
             let warning = "Authentication is off, so requests are accepted without a token.";

@@ -36,9 +36,11 @@ impl Fields {
         Self(form_urlencoded::parse(body).into_owned().collect())
     }
 
-    /// Returns the number by which a repetition of the form is recognized.
+    /// Returns the number by which a repetition of the form is recognized. Only steps that issue a token have one,
+    /// because callers take a response without a token for a repetition.
     pub(super) fn request_id(&self) -> Option<u64> {
-        self.text("request").parse().ok()
+        let issues = matches!(self.text("step").as_str(), "issue" | "rotate");
+        self.text("request").parse().ok().filter(|_| issues)
     }
 
     /// Returns a value; `None` if it is blank.
