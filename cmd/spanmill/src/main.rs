@@ -70,8 +70,9 @@ fn disable_huge_pages() {
 /// Makes the allocator return freed memory to the system at once.
 ///
 /// By default, mimalloc waits a second, and returns memory only if it is used again after that. It
-/// also looks for free memory only every 10,000 slow allocations; this sets 100, which acts as 1,000. Otherwise a process
-/// would keep the memory of a burst of pushes (docs/internals/adr/0010-mimalloc.md).
+/// also looks for free memory only every 10,000 slow allocations. This sets 100, which acts as 1,000,
+/// because mimalloc reads the option no more often. With the defaults, a process would keep the
+/// memory of a burst of pushes (docs/internals/adr/0010-mimalloc.md).
 ///
 /// mimalloc reads its options from the environment when a process starts. So this function sets them
 /// and executes the program again, once, with the same process id. Options that are already set are
