@@ -325,6 +325,8 @@ async fn log_names_the_tokens_to_revoke_after_a_restore() -> anyhow::Result<()> 
         .start()
         .await?;
     let url = spanmill.admin("");
+    // A temporary level must not hide these lines.
+    control(&url, "log-level warn").await?;
     let mut tokens = Vec::new();
     for step in ["revoke-token", "rotate-token --overlap 1h"] {
         let [id, secret] = issue(&url, "acme").await?;

@@ -24,9 +24,6 @@ use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
 use crate::tenant_jobs::OPERATORS;
 
-/// The warning for a request that repeats the `request_id` of an earlier one.
-pub(crate) const REPEATED_FORM: &str = "This form was sent before, so no further token was issued. If you have lost its token, revoke it and issue another.";
-
 /// Makes authentication accept the tokens of all accounts, and follow their changes.
 pub fn accept_tokens(accounts: &Accounts, authentication: Authentication) {
     accounts.observe_tokens(move |tenant, tokens| {
@@ -59,7 +56,7 @@ impl OperatorApi {
         Ok(self.complete_account(tenant, response).await)
     }
 
-    /// Makes a step of the life cycle, and logs it. A request with the `request_id` of an earlier one changes nothing.
+    /// Makes a step of the life cycle. A request with the `request_id` of an earlier one issues no further token.
     pub(crate) async fn change_account(
         &self,
         tenant: &TenantId,
@@ -76,8 +73,7 @@ impl OperatorApi {
         }
         self.check_roles(tenant, &change, origin).await?;
         let secret = new_token().map_err(Rejection::internal)?;
-        let (layer, id, action) = (self.layer.clone(), tenant.clone(), change.name());
-        let old_token_id = change.old_token_id().map(str::to_owned);
+        let (layer, id) = (self.layer.clone(), tenant.clone());
         let work = Box::pin(async move {
             let hash = hash_token(&secret);
             layer
@@ -86,19 +82,6 @@ impl OperatorApi {
         });
         let mut response = self.scheduler.run(OPERATORS, CHANGE, work).await??;
         response.warnings.extend(warnings);
-        if request_id.is_some() && response.issued.is_none() {
-            response.warnings.push(REPEATED_FORM.to_owned());
-        } else {
-            tracing::info!(
-                %tenant,
-                credential = origin.credential(),
-                peer = origin.peer(),
-                action,
-                old_token_id,
-                new_token_id = response.issued.as_ref().map(|it| it.id.as_str()),
-                "an operator changed a tenant's account"
-            );
-        }
         if response.issued.is_some() && self.tenants.authentication().is_none() {
             let warning = "Authentication is off, so requests are accepted without a token.";
             response.warnings.push(warning.to_owned());

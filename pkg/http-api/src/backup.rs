@@ -215,6 +215,15 @@ async fn import_tenant(
         return Err(Rejection::new(StatusCode::CONFLICT, why));
     }
     if !is_dry_run {
+        // An import has several writes, and one that fails or is canceled keeps the earlier ones.
+        if plan.response.is_changed {
+            tracing::info!(
+                %tenant,
+                credential = origin.credential(),
+                peer = origin.peer(),
+                "importing a tenant from a backup"
+            );
+        }
         for left in deletion.import(tenant, plan.tombstone).await? {
             plan.response
                 .warnings

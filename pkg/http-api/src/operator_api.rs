@@ -122,7 +122,7 @@ impl OperatorApi {
         Ok(Box::pin(preview).await)
     }
 
-    /// Makes a change, and logs it without its values.
+    /// Makes a change as a job of the operators.
     pub(crate) async fn change(
         &self,
         tenant: &TenantId,
@@ -138,21 +138,6 @@ impl OperatorApi {
         let warning = self.tenants.change_warning(tenant).await;
         let mut response = self.scheduler.run(OPERATORS, CHANGE, work).await??;
         response.warnings.extend(warning);
-        if response.stored {
-            let paths: Vec<_> = response
-                .changes
-                .iter()
-                .map(|change| change.path.as_str())
-                .collect();
-            tracing::info!(
-                %tenant,
-                credential = origin.credential(),
-                peer = origin.peer(),
-                version = response.version,
-                settings = paths.join(", "),
-                "an operator changed a tenant's overrides"
-            );
-        }
         Ok(response)
     }
 }

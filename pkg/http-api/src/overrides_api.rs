@@ -189,10 +189,12 @@ async fn change(
     let with_conflicts = query.skip_conflicting_overrides_check;
     // The change completes even if the client disconnects, so its log lines are written by a
     // callback.
-    let on_changed = {
+    let on_written = {
         let (tenant, method) = (tenant.clone(), parts.method.clone());
-        move |changed: &Changed| {
-            permit.use_up();
+        move |changed: Option<&Changed>| {
+            if changed.is_some() {
+                permit.use_up();
+            }
             log_change(&tenant, &origin, &method, changed);
         }
     };
@@ -202,7 +204,7 @@ async fn change(
         if_match,
         with_conflicts,
         author,
-        on_changed,
+        on_written,
     );
     Ok(match changed.await {
         Ok(changed) => match changed.now {
@@ -274,13 +276,24 @@ fn error_response(
     (status, [(RETRY_AFTER, RETRY_SECONDS)], text).into_response()
 }
 
-/// Writes an audit log: one line for the request and one for each changed setting.
+/// Writes an audit log: one line for the request and one for each changed setting. `changed` is `None` if
+/// the store failed during the write.
 pub(crate) fn log_change(
     tenant: &TenantId,
     origin: &RequestOrigin,
     method: &Method,
-    changed: &Changed,
+    changed: Option<&Changed>,
 ) {
+    let Some(changed) = changed else {
+        tracing::info!(
+            %tenant,
+            credential = origin.credential(),
+            peer = origin.peer(),
+            %method,
+            "a tenant may have changed its overrides"
+        );
+        return;
+    };
     let version = |version: Option<&Version>| version.map_or("none".to_owned(), Version::to_string);
     tracing::info!(
         %tenant,

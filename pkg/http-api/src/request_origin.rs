@@ -49,9 +49,10 @@ impl RequestOrigin {
         }
     }
 
-    /// Returns the sender and its comment, for the history of overrides.
+    /// Returns the sender and its comment, for the history of overrides and the log.
     pub(crate) fn attribution(&self, comment: &str) -> Result<Attribution, UserOverridesError> {
-        Attribution::new(self.access.as_deref().map(Permissions::name), comment)
+        let credential = self.access.as_deref().map(Permissions::name);
+        Ok(Attribution::new(credential, comment)?.with_peer(&self.peer()))
     }
 
     /// Returns the address of the client, or of the proxy in front of it.

@@ -84,14 +84,14 @@ impl AccountChange {
         }
     }
 
-    /// Returns its name in the history.
-    pub fn name(&self) -> String {
-        self.action().to_string()
+    /// Returns whether it adds a token.
+    pub(crate) fn issues_token(&self) -> bool {
+        matches!(self, Self::Issue(_) | Self::Rotate(_))
     }
 
     /// Returns the id of the token that it revokes or rotates. The log needs it, because the history is lost with
     /// the store, and a restore makes that token valid again.
-    pub fn old_token_id(&self) -> Option<&str> {
+    pub(crate) fn old_token_id(&self) -> Option<&str> {
         match self {
             Self::Rotate(request) => Some(&request.id),
             Self::Revoke(request) => Some(&request.id),

@@ -14,6 +14,9 @@ const MAX_COMMENT_BYTES: usize = 1_024;
 pub struct Attribution {
     pub(crate) credential: Option<String>,
     pub(crate) comment: String,
+    /// The address of the client, which only the log gets.
+    #[serde(skip)]
+    pub(crate) peer: Option<Box<str>>,
     /// The action for the entry of a tenant's own settings.
     #[serde(skip)]
     pub(crate) action: Action,
@@ -78,6 +81,15 @@ impl Attribution {
             comment: comment.to_owned(),
             ..Self::default()
         })
+    }
+
+    /// Adds the address of the client.
+    #[must_use]
+    pub fn with_peer(self, peer: &str) -> Self {
+        Self {
+            peer: Some(peer.into()),
+            ..self
+        }
     }
 
     /// Marks a change of tokens as the tenant's own, which its rights bound.

@@ -4,6 +4,7 @@
 //! writes it on the condition that no other writer was faster.
 
 mod account;
+mod audit_line;
 mod backup;
 mod desired_settings;
 mod own_tokens;
@@ -24,6 +25,7 @@ use serde_json::Value;
 use tenant_config::TenantConfig;
 use tokio::sync::oneshot;
 
+use self::audit_line::AuditLine;
 use self::proposal::Proposal;
 use crate::accounts::last_use::LastUseStore;
 use crate::attribution::Attribution;
@@ -34,7 +36,7 @@ use crate::follower::Follower;
 use crate::record::{self, Entry, Record, named_change, rfc3339};
 use crate::record_store::applied_layer::AppliedLayer;
 use crate::record_store::{Loaded, RecordStore};
-use crate::user_configurable::{Change, UserOverrides};
+use crate::user_configurable::{Change, Changed, UserOverrides};
 use crate::write_locks::WriteLocks;
 
 pub use self::backup::ImportPlan;
@@ -148,7 +150,8 @@ impl OperatorOverrides {
         })
     }
 
-    /// Stores a change and applies it in this process. Without `if_match`, it is made on top of concurrent changes.
+    /// Stores a change, logs it, and applies it in this process. Without `if_match`, it is made on top of concurrent
+    /// changes.
     ///
     /// The caller must be a job. Cancel-safe: a write completes in a task of its own.
     ///
@@ -171,11 +174,16 @@ impl OperatorOverrides {
         // All attempts share the id, so that a later one recognizes the write of an earlier one.
         let id = change.entry_id(rand::random())?;
         let mut attempted = ChangeResponse::default();
+        let mut unsettled: Option<AuditLine> = None;
         for attempt in 0..PATCH_ATTEMPTS {
             back_off(attempt).await;
             let mut loaded = self.load(tenant, change, if_match).await?;
+            let is_stored = loaded.record.entry(&id).is_some();
+            if let Some(line) = unsettled.take() {
+                line.settle(is_stored);
+            }
             // The store's response to the last attempt was lost, and another change has followed it.
-            if loaded.record.entry(&id).is_some() {
+            if is_stored {
                 return Ok(attempted);
             }
             let Proposal {
@@ -192,7 +200,7 @@ impl OperatorOverrides {
                 ..entry
             };
             if entry.layer == ChangedLayer::Api {
-                let version = self.replace_own(tenant, loaded, entry).await?;
+                let version = self.replace_own(tenant, loaded, entry, &response).await?;
                 return Ok(ChangeResponse {
                     stored: true,
                     version,
@@ -205,9 +213,12 @@ impl OperatorOverrides {
                 version: loaded.record.last_version,
                 ..response
             };
+            let line = AuditLine::of_overrides(tenant, &author, &attempted, attempted.version);
             if self.commit(tenant, loaded).await? {
+                line.settle(true);
                 return Ok(attempted);
             }
+            unsettled = Some(line);
         }
         Err(UserOverridesError::Contended {
             attempts: PATCH_ATTEMPTS,
@@ -317,6 +328,7 @@ impl OperatorOverrides {
         tenant: &TenantId,
         loaded: Loaded,
         entry: Entry,
+        response: &ChangeResponse,
     ) -> Result<u64, UserOverridesError> {
         let disabled = "tenants' own settings do not apply: overrides.user_configurable_overrides.enabled is false";
         let own = self
@@ -333,12 +345,30 @@ impl OperatorOverrides {
             action: entry.action,
             ..entry.author
         };
-        let changed = own
-            .change(tenant, change, Some(if_match), true, Some(author), |_| ())
-            .await?;
-        Ok(changed
+        let next_version = loaded.record.last_version.saturating_add(1);
+        let on_written = {
+            let (tenant, author, response) = (tenant.clone(), author.clone(), response.clone());
+            move |changed: Option<&Changed>| {
+                let version = changed.and_then(|it| it.history_version);
+                let version = version.unwrap_or(next_version);
+                let line = AuditLine::of_overrides(&tenant, &author, &response, version);
+                if changed.is_some() {
+                    line.settle(true);
+                }
+            }
+        };
+        let changed = own.change(
+            tenant,
+            change,
+            Some(if_match),
+            true,
+            Some(author),
+            on_written,
+        );
+        Ok(Box::pin(changed)
+            .await?
             .history_version
-            .unwrap_or(loaded.record.last_version.saturating_add(1)))
+            .unwrap_or(next_version))
     }
 }
 

@@ -5,6 +5,7 @@
 //! process follows the store and applies changes.
 
 use std::error::Error;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use document_store::config::UserConfigurableConfig;
@@ -232,8 +233,8 @@ impl UserOverrides {
     /// Changes a tenant's own settings, stores them, and applies them in this process. Replacing
     /// and deleting require the stored version in `if_match`.
     ///
-    /// `on_changed` is called after the change, even if the caller no longer waits. Without an `author`,
-    /// the history gets no entry.
+    /// `on_written` is called after the write, even if the caller no longer waits. It gets `None` if the store
+    /// failed, and may have the change. Without an `author`, the history gets no entry.
     ///
     /// Validation runs on this thread, so the caller must be a job unless it deletes. Cancel-safe: a change is either
     /// not made at all, or completes in a task of its own.
@@ -249,7 +250,7 @@ impl UserOverrides {
         if_match: Option<IfMatch>,
         with_conflicts: bool,
         author: Option<Attribution>,
-        mut on_changed: impl FnOnce(&Changed) + Send + 'static,
+        mut on_written: impl FnOnce(Option<&Changed>) + Send + 'static,
     ) -> Result<Changed, UserOverridesError> {
         if if_match.is_none() && !matches!(change, Change::Patch(_)) {
             return Err(UserOverridesError::VersionRequired);
@@ -269,21 +270,24 @@ impl UserOverrides {
                 let _write_lock = write_lock;
                 let outcome = match overrides.commit(&tenant, valid, author).await {
                     Ok(changed) => {
-                        on_changed(&changed);
-                        Ok(changed)
+                        on_written(Some(&changed));
+                        ControlFlow::Break(Ok(changed))
                     }
-                    Err(error) => Err((error, on_changed)),
+                    Err(PutError::Store(error)) => {
+                        on_written(None);
+                        ControlFlow::Break(Err(error))
+                    }
+                    Err(PutError::Changed) => ControlFlow::Continue(on_written),
                 };
                 // The receiver is gone if the client disconnected.
                 let _ = sender.send(outcome);
             });
             match response.await.map_err(|_| UserOverridesError::Stopping)? {
-                Ok(changed) => return Ok(changed),
-                Err((PutError::Store(error), _)) => return Err(error.into()),
-                Err((PutError::Changed, _)) if if_match.is_some() => {
+                ControlFlow::Break(outcome) => return Ok(outcome?),
+                ControlFlow::Continue(_) if if_match.is_some() => {
                     return Err(UserOverridesError::VersionMismatch);
                 }
-                Err((PutError::Changed, unused)) => on_changed = unused,
+                ControlFlow::Continue(unused) => on_written = unused,
             }
         }
         Err(UserOverridesError::Contended {

@@ -36,11 +36,9 @@ impl Fields {
         Self(form_urlencoded::parse(body).into_owned().collect())
     }
 
-    /// Returns the number by which a repetition of the form is recognized. Only steps that issue a token have one,
-    /// because callers take a response without a token for a repetition.
+    /// Returns the number by which a repetition of the form is recognized.
     pub(super) fn request_id(&self) -> Option<u64> {
-        let issues = matches!(self.text("step").as_str(), "issue" | "rotate");
-        self.text("request").parse().ok().filter(|_| issues)
+        self.text("request").parse().ok()
     }
 
     /// Returns a value; `None` if it is blank.

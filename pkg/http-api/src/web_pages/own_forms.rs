@@ -152,23 +152,7 @@ async fn change_token(
     let changed = api
         .layer
         .change_account(tenant, &change, request_id, &secret, &hash, author);
-    let mut account = changed.await.map_err(for_tenant)?;
-    if request_id.is_some() && account.issued.is_none() {
-        account
-            .warnings
-            .push(crate::accounts::REPEATED_FORM.to_owned());
-    } else {
-        tracing::info!(
-            %tenant,
-            credential = origin.credential(),
-            peer = origin.peer(),
-            action = change.name(),
-            old_token_id = change.old_token_id(),
-            new_token_id = account.issued.as_ref().map(|it| it.id.as_str()),
-            "a tenant changed its tokens"
-        );
-    }
-    Ok(account)
+    changed.await.map_err(for_tenant)
 }
 
 /// Shows the form for settings, after previewing or making its change.
@@ -267,7 +251,9 @@ async fn change_settings(
             with_conflicts,
             Some(author),
             move |changed| {
-                permit.use_up();
+                if changed.is_some() {
+                    permit.use_up();
+                }
                 log_change(&id, &origin, &Method::POST, changed);
             },
         );

@@ -9,6 +9,7 @@ use lifecycle::Shutdown;
 use model::TenantId;
 use serde_json::Value;
 
+use super::audit_line::AuditLine;
 use super::{OperatorChange, OperatorOverrides, own_tokens};
 use crate::accounts::last_use::LastUses;
 use crate::accounts::{Account, AccountChange, StoredToken};
@@ -16,6 +17,9 @@ use crate::attribution::Attribution;
 use crate::error::UserOverridesError;
 use crate::record::{Entry, rfc3339};
 use crate::record_store::Loaded;
+
+/// The warning for a request that repeats the `request_id` of an earlier one.
+const REPEATED_FORM: &str = "This form was sent before, so no further token was issued. If you have lost its token, revoke it and issue another.";
 
 impl OperatorOverrides {
     /// Reads the state and the tokens of a tenant from the store. Cancel-safe.
@@ -45,8 +49,8 @@ impl OperatorOverrides {
         Box::pin(self.last_use.read()).await
     }
 
-    /// Stores a change with its entry in the history, and applies it in this process. If it issues a token, the
-    /// response has `secret`, and the record has `hash`.
+    /// Stores a change with its entry in the history, logs it, and applies it in this process. If it issues a token,
+    /// the response has `secret`, and the record has `hash`. A repeated `request_id` issues no further token.
     ///
     /// The caller must be a job. Cancel-safe: a write completes in a task of its own.
     ///
@@ -65,7 +69,8 @@ impl OperatorOverrides {
         let _write_lock = self.write_locks.lock(tenant).await?;
         self.follower().store.check_shared()?;
         // All attempts share the id, so that a later one recognizes the write of an earlier one. So does a
-        // request that repeats its `request_id`.
+        // request that repeats its `request_id`. The other changes are harmless to repeat, and must not be skipped.
+        let request_id = request_id.filter(|_| change.issues_token());
         let id = format!("{:016x}", request_id.unwrap_or_else(rand::random));
         let subject = match change {
             AccountChange::Issue(_) => format!("Token {id}."),
@@ -74,15 +79,21 @@ impl OperatorOverrides {
             _ => String::new(),
         };
         author.comment = format!("{subject} {}", author.comment).trim().to_owned();
+        let mut unsettled: Option<AuditLine> = None;
         for attempt in 0..PATCH_ATTEMPTS {
             back_off(attempt).await;
             let mut loaded = self.records.load(tenant).await?;
             let now_ms = self.records.now_ms();
             let before = account_of(&loaded);
             let mut account = before.clone();
-            if loaded.record.entry(&id).is_none()
-                && before.tokens.iter().all(|token| token.id != id)
-            {
+            let is_stored = loaded.record.entry(&id).is_some()
+                || before.tokens.iter().any(|token| token.id == id);
+            if let Some(line) = unsettled.take() {
+                // A concurrent repetition has the same id but another secret, and logs its own write.
+                let is_other = |token: &StoredToken| token.id == id && token.hash != hash;
+                line.settle(is_stored && !before.tokens.iter().any(is_other));
+            }
+            if !is_stored {
                 let permitted = own_tokens::permitted(change, &author, &loaded.record, now_ms)?;
                 account.change(&permitted, &id, hash, now_ms)?;
                 own_tokens::note_issuer(&mut account, change, &author);
@@ -97,9 +108,13 @@ impl OperatorOverrides {
                     account.trim_expired(now_ms);
                     loaded.record.push(entry);
                     loaded.record.account = Some(account.clone());
+                    let line = AuditLine::of_account(tenant, &author, change, &id);
                     if !self.commit(tenant, loaded).await? {
+                        // After a lost response, the other writer may have built on this very change.
+                        unsettled = Some(line);
                         continue;
                     }
+                    line.settle(true);
                 }
             }
             // A repeated request has another secret, which was never stored.
@@ -108,8 +123,10 @@ impl OperatorOverrides {
                 .iter()
                 .any(|token| token.id == id && token.hash == hash);
             let token = secret.to_owned();
+            let is_repeated = request_id.is_some() && !is_issued;
             return Ok(AccountResponse {
                 issued: is_issued.then_some(NewToken { id, token }),
+                warnings: Vec::from_iter(is_repeated.then(|| REPEATED_FORM.to_owned())),
                 ..self.describe_account(tenant, account)
             });
         }

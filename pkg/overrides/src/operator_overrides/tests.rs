@@ -12,6 +12,7 @@ use crate::follower::change_notice::ChangeNotice;
 use crate::record_store::applied_layer;
 use crate::{AccountChange, OverridesConfig, OverridesMetrics, OverridesSources, StoredLayers};
 
+mod audit_log;
 mod backup;
 mod inherited_headers;
 mod local_copies;

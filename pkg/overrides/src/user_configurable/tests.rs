@@ -228,7 +228,7 @@ async fn change_is_reported_after_its_client_disconnected() {
     let changed = process
         .api
         .change(&acme, patch, None, false, None, move |changed| {
-            tell.send(changed.changes.len()).unwrap();
+            tell.send(changed.unwrap().changes.len()).unwrap();
         });
     let (mut changed, tasks_before) = (Box::pin(changed), process.tasks.running());
     while process.tasks.running() == tasks_before {
