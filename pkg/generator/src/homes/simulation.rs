@@ -236,6 +236,9 @@ fn crash_of_a_home_waits_for_its_paused_copy_whatever_happens() {
 #[test]
 fn unchanged_state_is_not_copied_and_continues_whatever_happens() {
     assert_eq!(failed_seeds(Scenario::Quiet, 7), [0_u64; 0]);
+    // With this seed, the holder of a copy freezes while it commits a collection of the other tenant.
+    let outcome = simulate(Scenario::Quiet, 251_011_292, None, false);
+    assert!(outcome.violations.is_empty(), "{outcome:#?}");
     let bug = Some(Bug::TrustsTheTimeInTheBody);
     let mut violations =
         (0..10).flat_map(|seed| simulate(Scenario::Quiet, 4 * seed, bug, false).violations);

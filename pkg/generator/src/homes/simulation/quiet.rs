@@ -37,8 +37,13 @@ impl Cluster {
             }
             // The holder returns before or after its home has chosen another one.
             self.wait_between(0..12_000);
+            // The holder can be the other tenant's home. If it froze during a round, the quorum's answers wait for it.
+            // It then writes that round's samples in its first tick, possibly after those of its successor.
+            self.destination.allows_late_samples = self.is_frozen_home(holder);
             self.heal(&before);
-            self.wait(2 * SETTLING_MS);
+            self.wait(TICK_MS);
+            self.destination.allows_late_samples = false;
+            self.wait(2 * SETTLING_MS - TICK_MS);
             self.demand_repetitions(&tenant);
             // A single span, at any time of an interval, must end the repetitions.
             if self.random(0..2) == 0 {
@@ -62,6 +67,13 @@ impl Cluster {
         }
         // No crash has met a span that was in no copy.
         (self.may_lose, self.may_lose_unnoticed) = (0, 0);
+    }
+
+    fn is_frozen_home(&self, number: usize) -> bool {
+        let node = &self.nodes[number];
+        let homes = node.process.iter().flat_map(|process| &process.homes);
+        let mut instances = homes.flat_map(|homes| homes.tenants.all());
+        node.is_frozen && instances.any(|(_, instance)| instance.is_home())
     }
 
     /// Checks that the next rounds confirm a copy of the tenant, and neither encode nor send any state. Ticks must mostly skip it.
