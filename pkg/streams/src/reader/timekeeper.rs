@@ -2,7 +2,7 @@
 //!
 //! A small step forward applies at once. A *jump* is either a pause of all producers or a fast clock, so the cursor
 //! reads on before it follows. If an earlier record comes, the tenants of the jump have a *lead*, which is subtracted
-//! from then on. A record ahead of the cursor keeps its own time, so a wrong guess misplaces nothing.
+//! from then on. A record ahead of the cursor keeps its own time, so following a jump by mistake misplaces nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const LOOK_AHEAD_TIME: Duration = Duration::from_secs(1);
 pub(super) struct Timekeeper {
     /// The time of the last record.
     record_ms: i64,
-    /// The cursor's time at the last record that was far behind it.
+    /// The cursor's time, or that of its jump, at the last record that was far behind it.
     late_ms: i64,
     jump: Option<Jump>,
     /// The leads in milliseconds. `None` stands for all records without a tenant.
@@ -31,6 +31,8 @@ pub(super) struct Timekeeper {
 #[derive(Debug, Default)]
 struct Jump {
     time_ms: i64,
+    /// The time from which it has advanced only in small steps.
+    steady_since_ms: i64,
     /// The highest timestamp of each tenant that takes part.
     timestamps: BTreeMap<Option<TenantId>, i64>,
     /// The size of the records that were queued since its start.
@@ -80,8 +82,9 @@ impl Timekeeper {
             reads_since: now.elapsed,
             ..Jump::default()
         });
-        if jump.time_ms > 0 && corrected_ms > jump.time_ms + MAX_SKEW_MS {
-            jump.before_last = Some((jump.time_ms, jump.bytes));
+        if corrected_ms > jump.time_ms + MAX_SKEW_MS {
+            jump.before_last = (jump.time_ms > 0).then_some((jump.time_ms, jump.bytes));
+            jump.steady_since_ms = corrected_ms;
         }
         jump.time_ms = jump.time_ms.max(corrected_ms);
         let highest_ms = jump.timestamps.entry(tenant.cloned()).or_default();
@@ -141,7 +144,13 @@ impl Timekeeper {
 
     fn contradict_jump(&mut self, timestamp_ms: i64) {
         let Some(jump) = &mut self.jump else { return };
-        (jump.time_ms, jump.before_last) = (timestamp_ms, None);
+        // A new cursor reads a whole backlog as a jump. If that has passed this record's time in small steps, the record
+        // is late, as it would be for a cursor that had followed them.
+        if jump.steady_since_ms <= timestamp_ms + MAX_SKEW_MS {
+            self.late_ms = jump.time_ms;
+        }
+        (jump.time_ms, jump.steady_since_ms) = (timestamp_ms, timestamp_ms);
+        jump.before_last = None;
         let ahead = jump
             .timestamps
             .extract_if(.., |_, highest_ms| *highest_ms > timestamp_ms + MAX_SKEW_MS);

@@ -29,6 +29,8 @@ enum Trouble {
     /// A replaced log after fast or slow clocks, or with readers that start one by one.
     ReplacedLogAndMore,
     FastClock,
+    /// All readers are cut off, while producers continue and some have a fast clock.
+    FastClockAndCutOffReaders,
 }
 
 /// A planted bug: the behavior without one of the mechanisms.
@@ -120,6 +122,19 @@ fn run(trouble: Trouble, seed: u64, bug: Option<Bug>) -> Result<(), String> {
             cluster.is_running = true;
             (0, 320_000)
         }
+        Trouble::FastClockAndCutOffReaders => {
+            cluster.kafka.lead_ms = random.random_range(20_000..40_000);
+            for reader in &mut cluster.readers {
+                reader.cut_from = 0..LEADERS;
+            }
+            cluster.run(random.random_range(50..100));
+            cluster.kafka.lead_ms = 0;
+            for reader in &mut cluster.readers {
+                reader.cut_from = 0..0;
+                reader.connects_ms = cluster.now_ms + random.random_range(0..3_000);
+            }
+            (0, 180_000)
+        }
     };
     cluster.run(100);
     cluster.kafka.is_sending = false;
@@ -142,6 +157,8 @@ fn check(trouble: Trouble) {
 #[test]
 fn no_sample_is_wrong_after_an_outage_of_kafka() {
     check(Trouble::Outage);
+    // A partition changes its reader just after two producers have delivered their backlogs.
+    assert_eq!(run(Trouble::Outage, 251_011_168, None), Ok(()));
 }
 
 #[test]
@@ -178,6 +195,11 @@ fn wrong_clocks_and_late_readers_change_no_count_in_another_log() {
 #[test]
 fn fast_clocks_misplace_no_other_records() {
     check(Trouble::FastClock);
+}
+
+#[test]
+fn fast_clock_leaves_no_gap_after_readers_were_cut_off() {
+    check(Trouble::FastClockAndCutOffReaders);
 }
 
 #[test]
