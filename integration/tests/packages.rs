@@ -60,6 +60,16 @@ async fn rpm_of_a379b0d2_is_upgraded() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+async fn deb_of_c51a6e06_is_upgraded() -> anyhow::Result<()> {
+    upgrade_release("deb", "c51a6e06").await
+}
+
+#[tokio::test]
+async fn rpm_of_c51a6e06_is_upgraded() -> anyhow::Result<()> {
+    upgrade_release("rpm", "c51a6e06").await
+}
+
+#[tokio::test]
 async fn versions_agree_and_fixtures_of_releases_are_unchanged() -> anyhow::Result<()> {
     python::run("check_release.py", &[]).await.map(drop)
 }

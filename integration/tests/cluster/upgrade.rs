@@ -1,4 +1,4 @@
-//! Upgrades from each release. A cluster of 0.2.0 changes to this version node by node, and back.
+//! Upgrades from each release. A cluster of 0.2.0 or later changes to this version node by node, and back.
 
 mod accounts;
 mod from_0_1;
@@ -56,6 +56,11 @@ const V0_2_0: Release = Release {
     version: "0.2.0",
     ..THIRD_0_1_0
 };
+const V0_3_0: Release = Release {
+    name: "c51a6e06",
+    version: "0.3.0",
+    ..V0_2_0
+};
 
 /// Gives the tenant all generators, so that two of them are helpers. By default it has only one.
 const WITH_HELPERS: &str = "overrides: {defaults: {metrics_generator: {ring_size: 0}}}";
@@ -76,6 +81,16 @@ fn upgrade_from_a379b0d2_and_back_loses_and_doubles_nothing() -> anyhow::Result<
 #[test]
 fn upgrade_from_a379b0d2_with_helpers_loses_no_duration() -> anyhow::Result<()> {
     upgrade_node_by_node_and_back(V0_2_0, WITH_HELPERS)
+}
+
+#[test]
+fn upgrade_from_c51a6e06_and_back_loses_and_doubles_nothing() -> anyhow::Result<()> {
+    upgrade_node_by_node_and_back(V0_3_0, "{}")
+}
+
+#[test]
+fn upgrade_from_c51a6e06_with_helpers_loses_no_duration() -> anyhow::Result<()> {
+    upgrade_node_by_node_and_back(V0_3_0, WITH_HELPERS)
 }
 
 fn upgrade_node_by_node_and_back(release: Release, settings: &str) -> anyhow::Result<()> {

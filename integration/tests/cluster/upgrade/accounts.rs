@@ -1,4 +1,4 @@
-//! Nodes of 0.2.0 and of this version share the accounts of tenants.
+//! Nodes of a release and of this version share the accounts of tenants.
 
 use std::path::Path;
 
@@ -7,9 +7,20 @@ use serde_json::{Value, json};
 use spanmill_integration::http::{client, text_of};
 use spanmill_integration::{ClusterConfig, Network, Node, Target, eventually};
 
+use super::{Release, V0_2_0, V0_3_0};
+
 #[test]
 fn accounts_and_reports_are_shared_with_a379b0d2() -> anyhow::Result<()> {
-    let previous = super::V0_2_0.program()?;
+    share_accounts_and_reports(V0_2_0)
+}
+
+#[test]
+fn accounts_and_reports_are_shared_with_c51a6e06() -> anyhow::Result<()> {
+    share_accounts_and_reports(V0_3_0)
+}
+
+fn share_accounts_and_reports(release: Release) -> anyhow::Result<()> {
+    let previous = release.program()?;
     Network::run(async |mut network| {
         let store = tempfile::tempdir()?;
         let (mut current, mut earlier) = start(&mut network, &previous, store.path()).await?;
