@@ -90,7 +90,7 @@ fixtures: CHECKSUMS := integration/testdata/released.sha256
 fixtures: test-programs ## For a release: keep a data directory of this version, and freeze the fixtures of all formats.
 	python3 -B integration/python/stored_data.py record $(TARGET_DIR)/debug/spanmill integration/testdata/releases/v$(CURRENT_VERSION)
 	@# Only new files are added, so that a changed fixture still fails.
-	new=$$(find pkg/*/testdata/formats/*/ integration/testdata/releases -type f | grep -vxFf <(cut -c 67- $(CHECKSUMS)) | sort); \
+	new=$$(find pkg integration/testdata/releases -type f \( -path 'pkg/*/testdata/formats/*/*' -o -path 'integration/*' \) | grep -vxFf <(cut -c 67- $(CHECKSUMS)) | sort); \
 	  xargs sha256sum <<<"$$new" >>$(CHECKSUMS)
 
 $(TOOLS)/zigbuild/.installed: Makefile
@@ -214,7 +214,7 @@ screenshots: programs $(VENV)/.installed ## Take the screenshots for the README 
 	@$(FETCH) chromium
 	$(VENV)/bin/python integration/python/take_screenshots.py $(TARGET_DIR)/quick docs/images
 
-proto: ## Generate the protobuf code in pkg/proto; `make test` checks it.
+proto: ## Generate the protobuf code in pkg/base/proto; `make test` checks it.
 	SPANMILL_GENERATE=1 cargo test --quiet $(LOCKED) -p spanmill-proto --test generated
 
 deny: ## Check licenses, banned crates and sources of dependencies.
@@ -253,9 +253,10 @@ simulate: ## Simulate clusters with SIMULATION_SEEDS (500..5000).
 	  --test simulation -- --include-ignored --nocapture every_ whatever_happens
 	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-generator --lib -- --include-ignored whatever_happens
 
-# Package and target.
-FUZZ_TARGETS := otlp/view otlp/json distributor/conversion kafka/record overrides/overrides registry/survey \
-  remote-write/response remote-write/segment ring/frame span-store/block traceql/query
+# Directory in pkg, and target.
+FUZZ_TARGETS := base/otlp/view base/otlp/json ingest/distributor/conversion tenants/overrides/overrides \
+  metrics/registry/survey metrics/remote-write/response metrics/remote-write/segment cluster/ring/frame \
+  addons/kafka/kafka/record addons/recent-spans/span-store/block addons/recent-spans/traceql/query
 FUZZ_SECONDS ?= 60
 
 fuzz: ## Fuzz every decoder for FUZZ_SECONDS (60), one on each core.
@@ -267,7 +268,7 @@ fuzz: ## Fuzz every decoder for FUZZ_SECONDS (60), one on each core.
 	@$(MAKE) --no-print-directory --jobs="$(CPUS)" --output-sync $(FUZZ_TARGETS:%=fuzz/%)
 
 # Additional inputs for a target.
-fuzz/otlp/view: BEGIN := integration/testdata/conformance/inputs
+fuzz/base/otlp/view: BEGIN := integration/testdata/conformance/inputs
 fuzz/%:
 	@printf '\n-- %s\n' $*
 	@mkdir -p $(TARGET_DIR)/fuzz-corpus/$(@F)

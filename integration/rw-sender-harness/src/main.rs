@@ -1,4 +1,4 @@
-//! `rw-sender-harness` lets a compliance suite test `pkg/remote-write`: it scrapes a target each
+//! `rw-sender-harness` lets a compliance suite test `pkg/metrics/remote-write`: it scrapes a target each
 //! second and sends the samples by remote write.
 //!
 //! Of exemplars, only those with a single label `trace_id` of 32 hexadecimal digits are sent,

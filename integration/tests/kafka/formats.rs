@@ -10,7 +10,7 @@ use super::single_reader::{finish, reader, skipped, spans};
 /// A directory with one span of 2023 in each encoding.
 const SAMPLES: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../pkg/kafka/fuzz/corpus/record"
+    "/../pkg/addons/kafka/kafka/fuzz/corpus/record"
 );
 
 /// The cases share a broker, because its start takes most of their CPU time.

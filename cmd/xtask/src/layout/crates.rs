@@ -23,63 +23,70 @@ use crate::source_tree::{read, relative};
 /// An entry that ends with `*` matches the crates of that directory that no lower level names.
 const LEVELS: [&[&str]; 12] = [
     &[
-        "pkg/api",
-        "pkg/encoding",
+        "pkg/web/api",
+        "pkg/base/encoding",
         "integration/fixtures",
-        "pkg/homes",
-        "pkg/kafka-ffi",
+        "pkg/cluster/homes",
+        "pkg/addons/kafka/kafka-ffi",
         "cmd/manual",
-        "pkg/model",
-        "pkg/proto",
-        "pkg/scheduler",
+        "pkg/base/model",
+        "pkg/base/proto",
+        "pkg/base/scheduler",
     ],
     &[
-        "pkg/lifecycle",
-        "pkg/otlp",
-        "pkg/telemetry",
-        "pkg/settings",
-        "pkg/tls",
-        "pkg/streams",
-        "pkg/traceql",
-        "pkg/verdict",
+        "pkg/base/lifecycle",
+        "pkg/base/otlp",
+        "pkg/base/telemetry",
+        "pkg/base/settings",
+        "pkg/base/tls",
+        "pkg/addons/kafka/streams",
+        "pkg/addons/recent-spans/traceql",
+        "pkg/addons/problems/verdict",
     ],
     &[
-        "pkg/server",
-        "pkg/tenant-config",
-        "pkg/document-store",
-        "pkg/ui",
-        "pkg/placement",
+        "pkg/ingest/server",
+        "pkg/tenants/tenant-config",
+        "pkg/tenants/document-store",
+        "pkg/web/ui",
+        "pkg/cluster/placement",
     ],
     &[
-        "pkg/registry",
-        "pkg/overrides",
-        "pkg/relabel",
-        "pkg/ring",
-        "pkg/span-store",
-        "pkg/node-client",
+        "pkg/metrics/registry",
+        "pkg/tenants/overrides",
+        "pkg/metrics/relabel",
+        "pkg/cluster/ring",
+        "pkg/addons/recent-spans/span-store",
+        "pkg/cluster/node-client",
         "cmd/migration",
     ],
     &[
-        "pkg/diagnostics",
-        "pkg/exposition",
-        "pkg/processors",
-        "pkg/forwarders",
-        "pkg/remote-write",
+        "pkg/web/diagnostics",
+        "pkg/metrics/exposition",
+        "pkg/metrics/processors",
+        "pkg/ingest/forwarders",
+        "pkg/metrics/remote-write",
     ],
-    &["pkg/block-storage", "pkg/distributor", "pkg/generator"],
-    &["pkg/kafka", "pkg/query-api"],
-    &["pkg/node"],
-    &["pkg/deletion"],
-    &["pkg/http-api"],
+    &[
+        "pkg/addons/recent-spans/block-storage",
+        "pkg/ingest/distributor",
+        "pkg/metrics/generator",
+    ],
+    &[
+        "pkg/addons/kafka/kafka",
+        "pkg/addons/recent-spans/query-api",
+    ],
+    &["pkg/cluster/node"],
+    &["pkg/tenants/deletion"],
+    &["pkg/web/http-api"],
     &["pkg/app"],
     &["cmd/*", "integration", "integration/*"],
 ];
 
 /// The only crate that may have `unsafe` code, which the lints of the workspace forbid.
-const UNSAFE_CRATE: &str = "pkg/kafka-ffi";
+const UNSAFE_CRATE: &str = "pkg/addons/kafka/kafka-ffi";
 
 /// The crates that count spans.
-const COUNTING_CRATES: [&str; 2] = ["pkg/registry", "pkg/processors"];
+const COUNTING_CRATES: [&str; 2] = ["pkg/metrics/registry", "pkg/metrics/processors"];
 
 /// The libraries that they must not need, directly or through other crates of the workspace.
 const IO_LIBRARIES: [&str; 8] = [

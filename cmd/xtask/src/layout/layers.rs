@@ -74,8 +74,8 @@ struct Source {
 
 /// Checks those of the crates that the workspace at `root` has.
 pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
-    let mut violations = check_crate(root, "pkg/generator/src", GENERATOR)?;
-    violations.extend(check_crate(root, "pkg/overrides/src", OVERRIDES)?);
+    let mut violations = check_crate(root, "pkg/metrics/generator/src", GENERATOR)?;
+    violations.extend(check_crate(root, "pkg/tenants/overrides/src", OVERRIDES)?);
     Ok(violations)
 }
 

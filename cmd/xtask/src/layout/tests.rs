@@ -42,16 +42,16 @@ fn violation(file: &str, rule: &'static str, problem: &str) -> Violation {
 }
 
 fn only_model() -> TempDir {
-    workspace(&[("pkg/model", WITH_LINTS)])
+    workspace(&[("pkg/base/model", WITH_LINTS)])
 }
 
 #[test]
 fn a_workspace_that_follows_the_rules_has_no_violations() {
-    let depends = format!("{WITH_LINTS}[dependencies]\nmodel = {{ path = \"../../pkg/model\" }}\n");
+    let depends = |path| format!("{WITH_LINTS}[dependencies]\nmodel.path = '{path}'\n");
     let root = workspace(&[
-        ("pkg/model", WITH_LINTS),
-        ("pkg/server", &depends),
-        ("cmd/tool", &depends),
+        ("pkg/base/model", WITH_LINTS),
+        ("pkg/ingest/server", &depends("../../base/model")),
+        ("cmd/tool", &depends("../../pkg/base/model")),
     ]);
     assert_eq!(check(root.path()).unwrap(), []);
 }
@@ -60,27 +60,31 @@ fn a_workspace_that_follows_the_rules_has_no_violations() {
 fn upward_and_sideways_dependencies_are_reported_with_both_levels() {
     let root = workspace(&[
         (
-            "pkg/model",
-            &format!("{WITH_LINTS}[dev-dependencies]\nserver = {{ path = \"../server\" }}\n"),
+            "pkg/base/model",
+            &format!(
+                "{WITH_LINTS}[dev-dependencies]\nserver = {{ path = \"../../ingest/server\" }}\n"
+            ),
         ),
-        ("pkg/server", WITH_LINTS),
+        ("pkg/ingest/server", WITH_LINTS),
         (
-            "pkg/placement",
-            &format!("{WITH_LINTS}[build-dependencies]\nserver = {{ path = \"../server\" }}\n"),
+            "pkg/cluster/placement",
+            &format!(
+                "{WITH_LINTS}[build-dependencies]\nserver = {{ path = \"../../ingest/server\" }}\n"
+            ),
         ),
     ]);
     assert_eq!(
         check(root.path()).unwrap(),
         [
             violation(
-                "pkg/model/Cargo.toml",
+                "pkg/base/model/Cargo.toml",
                 "levels",
-                "pkg/model (level 0) has a dev-dependency upward on pkg/server (level 2)",
+                "pkg/base/model (level 0) has a dev-dependency upward on pkg/ingest/server (level 2)",
             ),
             violation(
-                "pkg/placement/Cargo.toml",
+                "pkg/cluster/placement/Cargo.toml",
                 "levels",
-                "pkg/placement (level 2) has a dependency sideways on pkg/server (level 2)",
+                "pkg/cluster/placement (level 2) has a dependency sideways on pkg/ingest/server (level 2)",
             ),
         ]
     );
@@ -89,9 +93,9 @@ fn upward_and_sideways_dependencies_are_reported_with_both_levels() {
 #[test]
 fn dev_dependency_within_a_level_is_allowed() {
     let root = workspace(&[
-        ("pkg/proto", WITH_LINTS),
+        ("pkg/base/proto", WITH_LINTS),
         (
-            "pkg/otlp",
+            "pkg/base/otlp",
             &format!("{WITH_LINTS}[dev-dependencies]\nproto = {{ path = \"../proto\" }}\n"),
         ),
     ]);
@@ -114,11 +118,11 @@ fn crate_without_a_level_is_reported() {
 
 #[test]
 fn crate_without_the_workspace_lints_is_reported() {
-    let root = workspace(&[("pkg/model", "[dependencies]\n")]);
+    let root = workspace(&[("pkg/base/model", "[dependencies]\n")]);
     assert_eq!(
         check(root.path()).unwrap(),
         [violation(
-            "pkg/model/Cargo.toml",
+            "pkg/base/model/Cargo.toml",
             "lints",
             "add `[lints]` with `workspace = true`",
         )]
@@ -128,11 +132,11 @@ fn crate_without_the_workspace_lints_is_reported() {
 #[test]
 fn mod_rs_is_reported_even_among_tests() {
     let root = only_model();
-    write(root.path(), "pkg/model/tests/common/mod.rs", "");
+    write(root.path(), "pkg/base/model/tests/common/mod.rs", "");
     assert_eq!(
         check(root.path()).unwrap(),
         [violation(
-            "pkg/model/tests/common/mod.rs",
+            "pkg/base/model/tests/common/mod.rs",
             "no mod.rs",
             "rename foo/mod.rs to foo.rs",
         )]
@@ -148,7 +152,7 @@ fn only_a_long_file_has_an_exception_and_only_with_a_reason() {
         ("// Long file: one table of keys.", 400, 1),
     ] {
         let text = comment.to_owned() + &"\n".repeat(lines);
-        write(root.path(), "pkg/model/src/labels.rs", &text);
+        write(root.path(), "pkg/base/model/src/labels.rs", &text);
         let found = check(root.path()).unwrap();
         assert_eq!(found.len(), violations, "{comment} {lines}");
     }
@@ -159,23 +163,23 @@ fn file_may_have_500_lines_before_its_tests_and_150_of_tests() {
     let root = only_model();
     let tests = format!("#[cfg(test)]\nmod tests {{\n{}}}\n", "\n".repeat(147));
     let longest = "\n".repeat(500) + &tests;
-    write(root.path(), "pkg/model/src/labels.rs", &longest);
+    write(root.path(), "pkg/base/model/src/labels.rs", &longest);
     assert_eq!(check(root.path()).unwrap(), []);
 
     let longer = "\n".repeat(501) + &tests.replace("}\n", "\n}\n");
-    write(root.path(), "pkg/model/src/labels.rs", &longer);
+    write(root.path(), "pkg/base/model/src/labels.rs", &longer);
     assert_eq!(
         check(root.path()).unwrap(),
         [
             violation(
-                "pkg/model/src/labels.rs",
+                "pkg/base/model/src/labels.rs",
                 "length",
                 "501 lines before the tests, at most 500 are allowed: split the file by purpose, or add the line `// Long file: REASON`",
             ),
             violation(
-                "pkg/model/src/labels.rs",
+                "pkg/base/model/src/labels.rs",
                 "tests",
-                "151 lines of tests, at most 150 are allowed: move them to pkg/model/src/labels/tests.rs",
+                "151 lines of tests, at most 150 are allowed: move them to pkg/base/model/src/labels/tests.rs",
             ),
         ]
     );
@@ -186,9 +190,9 @@ fn files_of_tests_may_be_of_any_length_and_build_output_is_not_read() {
     let root = only_model();
     let long = "\n".repeat(2000);
     for file in [
-        "pkg/model/src/labels/tests.rs",
-        "pkg/model/tests/behaviour.rs",
-        "pkg/model/fuzz/target/generated.rs",
+        "pkg/base/model/src/labels/tests.rs",
+        "pkg/base/model/tests/behaviour.rs",
+        "pkg/base/model/fuzz/target/generated.rs",
     ] {
         write(root.path(), file, &long);
     }
@@ -201,11 +205,11 @@ fn lines_after_a_single_test_item_still_count() {
     let root = only_model();
     let text =
         "#[cfg(test)]\nmod tests;\n#[cfg(test)]\nfn helper() {}\n".to_owned() + &"\n".repeat(497);
-    write(root.path(), "pkg/model/src/labels.rs", &text);
+    write(root.path(), "pkg/base/model/src/labels.rs", &text);
     assert_eq!(
         check(root.path()).unwrap(),
         [violation(
-            "pkg/model/src/labels.rs",
+            "pkg/base/model/src/labels.rs",
             "length",
             "501 lines before the tests, at most 500 are allowed: split the file by purpose, or add the line `// Long file: REASON`",
         )]
@@ -214,7 +218,7 @@ fn lines_after_a_single_test_item_still_count() {
 
 /// A workspace whose generator has the module `tenants`, with `tenants/instance.rs`.
 fn generator_with(instance: &str) -> TempDir {
-    let root = workspace(&[("pkg/generator", WITH_LINTS)]);
+    let root = workspace(&[("pkg/metrics/generator", WITH_LINTS)]);
     for (file, text) in [
         ("lib.rs", "mod homes;\nmod tenants;\n"),
         ("homes.rs", "use crate::tenants::Tenants;\nstruct Homes;\n"),
@@ -222,7 +226,11 @@ fn generator_with(instance: &str) -> TempDir {
         ("tenants/instance.rs", instance),
         ("tenants/instance/child.rs", "use crate::homes::Homes;\n"),
     ] {
-        write(root.path(), &format!("pkg/generator/src/{file}"), text);
+        write(
+            root.path(),
+            &format!("pkg/metrics/generator/src/{file}"),
+            text,
+        );
     }
     root
 }
@@ -290,9 +298,12 @@ fn module_of_the_generator_uses_only_lower_layers() {
 #[test]
 fn module_without_a_layer_and_use_within_a_layer_are_reported() {
     let root = generator_with("");
-    let (lib, homes) = ("pkg/generator/src/lib.rs", "pkg/generator/src/homes.rs");
+    let (lib, homes) = (
+        "pkg/metrics/generator/src/lib.rs",
+        "pkg/metrics/generator/src/homes.rs",
+    );
     write(root.path(), lib, "mod homes;\npub mod extra;\n");
-    write(root.path(), "pkg/generator/src/extra.rs", "");
+    write(root.path(), "pkg/metrics/generator/src/extra.rs", "");
     write(root.path(), homes, "use crate::query_evaluator::Query;\n");
     assert_eq!(
         check(root.path()).unwrap(),
@@ -313,18 +324,26 @@ fn module_without_a_layer_and_use_within_a_layer_are_reported() {
 
 #[test]
 fn merging_of_overrides_cannot_use_accounts() {
-    let root = workspace(&[("pkg/overrides", WITH_LINTS)]);
+    let root = workspace(&[("pkg/tenants/overrides", WITH_LINTS)]);
     for (file, text) in [
         ("lib.rs", "mod accounts;\nmod layer;\n"),
         ("accounts.rs", "use crate::layer::Layer;\n"),
         ("layer.rs", "use crate::accounts::Account;\n"),
     ] {
-        write(root.path(), &format!("pkg/overrides/src/{file}"), text);
+        write(
+            root.path(),
+            &format!("pkg/tenants/overrides/src/{file}"),
+            text,
+        );
     }
     let problem = "layer (layer 2) uses accounts (layer 13), which is not below it";
     assert_eq!(
         check(root.path()).unwrap(),
-        [violation("pkg/overrides/src/layer.rs", "layers", problem)]
+        [violation(
+            "pkg/tenants/overrides/src/layer.rs",
+            "layers",
+            problem
+        )]
     );
 }
 
@@ -354,10 +373,10 @@ fn crates_that_count_spans_need_no_library_for_io() {
         ("renamed", renamed, "", Some("object_store")),
         ("indirect", "", "parquet = '1'", Some("model -> parquet")),
     ] {
-        let own = format!("{WITH_LINTS}[dependencies]\nmodel.path = '../model'\n{own}");
+        let own = format!("{WITH_LINTS}[dependencies]\nmodel.path = '../../base/model'\n{own}");
         let of_model = format!("{WITH_LINTS}[dependencies]\n{of_model}");
-        for counting in ["pkg/registry", "pkg/processors"] {
-            let root = workspace(&[(counting, &own), ("pkg/model", &of_model)]);
+        for counting in ["pkg/metrics/registry", "pkg/metrics/processors"] {
+            let root = workspace(&[(counting, &own), ("pkg/base/model", &of_model)]);
             let found = check(root.path()).unwrap();
             let chains = found
                 .iter()

@@ -212,7 +212,7 @@ fn example_overrides_load() {
 
 #[test]
 fn tempo_configuration_loads() {
-    let text = include_str!("../../../settings/testdata/tempo-single-binary.yaml");
+    let text = include_str!("../../../base/settings/testdata/tempo-single-binary.yaml");
     let loaded = load(text);
     let receivers = &loaded.config.distributor.receivers;
     assert!(receivers.zipkin.is_some() && receivers.jaeger.is_some());

@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn manifests_provide_the_request_file() {
-        let manifest = include_str!("../../../../operations/kubernetes/base/generator.yaml");
+        let manifest = include_str!("../../../../../operations/kubernetes/base/generator.yaml");
         let manifest = manifest.split_whitespace().collect::<Vec<_>>().join(" ");
         let (directory, file) = REQUEST_FILE.rsplit_once('/').unwrap();
         let source = "{containerName: spanmill, resource: requests.cpu, divisor: 1m}";

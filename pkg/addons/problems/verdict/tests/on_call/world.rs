@@ -16,7 +16,7 @@ pub(crate) const DAY: u32 = 86_400;
 const STEP: u32 = 15;
 /// `for` and `keep_firing_for` of the shipped alert, in seconds.
 static ALERT: LazyLock<(u32, u32)> = LazyLock::new(|| {
-    let rule = include_str!("../../../../operations/prometheus/problems.yaml");
+    let rule = include_str!("../../../../../../operations/prometheus/problems.yaml");
     let seconds = |key| {
         let value = rule.lines().find_map(|line| line.trim().strip_prefix(key));
         let minutes = value.unwrap().strip_suffix('m').unwrap();

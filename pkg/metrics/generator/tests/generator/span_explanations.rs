@@ -295,8 +295,8 @@ fn singles(request: &ExportTraceServiceRequest) -> Vec<Vec<u8>> {
 #[tokio::test]
 #[ignore = "slow"]
 async fn explanations_of_recorded_spans_match_the_generator() {
-    let inputs =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../integration/testdata/conformance/inputs");
+    let inputs = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../../integration/testdata/conformance/inputs");
     let mut spans = 0;
     for set in ["edge", "real", "crash-nil-resource", "crash-nil-value"] {
         let files = std::fs::read_dir(inputs.join(set)).unwrap();

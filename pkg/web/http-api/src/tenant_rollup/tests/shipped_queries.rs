@@ -28,7 +28,7 @@ enum Reader {
 
 fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../..")
+        .join("../../..")
         .join(file)
 }
 

@@ -1,5 +1,5 @@
-//! The JSON API and the web pages, with one module for each API. `pkg/api` has their types, and
-//! `pkg/ui` their HTML.
+//! The JSON API and the web pages, with one module for each API. `pkg/web/api` has their types, and
+//! `pkg/web/ui` their HTML.
 //!
 //! Start with [`access_rules`], which collects the routes of each listener. [`tenant_jobs`] runs the
 //! requests as jobs. In a cluster, [`node_service`] gives other nodes this node's part of a response.

@@ -18,7 +18,7 @@ fn stored_corpus_passes() {
 fn recorded_requests_pass() {
     let recorded = replay(Path::new(concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../integration/testdata/conformance/inputs"
+        "/../../../integration/testdata/conformance/inputs"
     )));
     assert!(recorded > 10, "only {recorded} inputs");
 }

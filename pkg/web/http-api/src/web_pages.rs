@@ -1,4 +1,4 @@
-//! Serves the web pages. Each handler collects data from the JSON API, and `pkg/ui` renders it as
+//! Serves the web pages. Each handler collects data from the JSON API, and `pkg/web/ui` renders it as
 //! HTML.
 
 mod account_form;

@@ -38,7 +38,7 @@ fn tenant() -> TenantId {
 /// Returns the requests of real SDKs.
 fn recorded_requests() -> Vec<Bytes> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../integration/testdata/conformance/inputs/real");
+        .join("../../../integration/testdata/conformance/inputs/real");
     let read = |number| std::fs::read(directory.join(format!("{number:06}.pb"))).unwrap();
     (0..80).map(|number| read(number).into()).collect()
 }
