@@ -5,19 +5,24 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  workflow_call:
+    inputs:
+      full:
+        description: Run `make test-full` instead of `make ci`
+        type: boolean
 
 permissions:
   contents: read
 
 # A new push to a pull request ends the run for the previous one.
 concurrency:
-  group: ${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: ${{ inputs.full && 360 || 180 }}
     # In CI, a test fails if it lacks something (docs/internals/testing.md). Some tests need root, and Chromium comes
     # only from Debian, so the job runs in a Debian container.
     container:
@@ -33,10 +38,11 @@ jobs:
       - name: Free disk space
         run: find /unused -mindepth 2 -delete
 
-      # Only the upgrade tests of `make test-full` need the history, with `fetch-depth: 0`.
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # The upgrade tests build the releases from the history.
+          fetch-depth: ${{ inputs.full && '0' || '1' }}
 
       - uses: mamba-org/setup-micromamba@v3
         with:
@@ -52,13 +58,24 @@ jobs:
           # The checkout belongs to the runner's user, and the job runs as root.
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
 
+      - if: inputs.full
+        uses: actions/setup-go@v6
+        with:
+          go-version-file: operations/tools/prometheus3/go.mod
+          cache: false
+
+      - if: inputs.full
+        run: apt-get install --yes --no-install-recommends lintian
+
       # A checkout makes all sources look new, so only dependencies and fetched programs are reused. Without
       # `restore-keys`, the output of earlier dependencies does not pile up.
       - uses: actions/cache@v5
         with:
-          key: ci-${{ runner.arch }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.toml', 'Cargo.lock', 'operations/tools/**') }}
+          key: ${{ inputs.full && 'full' || 'ci' }}-${{ runner.arch }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.toml', 'Cargo.lock', '.cargo/*', 'operations/tools/**') }}
           path: |
             /usr/local/cargo/registry
             target
 
-      - run: make ci
+      - run: make ${{ inputs.full && 'test-full' || 'ci' }}
+        env:
+          CARGO_INCREMENTAL: 0
