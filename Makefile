@@ -27,15 +27,16 @@ export SPANMILL_TOOLS := $(TOOLS)
 # Debian has nft in /usr/sbin, which only root has on the PATH.
 export PATH := $(TOOLS)/bin:$(PATH):/usr/sbin
 
-.PHONY: help programs run demo cluster dist tools test-programs test-tools full-test-tools test test-quick test-repeat test-full ci \
-  fmt fmt-check clippy lint links doc layout deny audit reference dashboards manifests screenshots proto \
+.PHONY: help programs run demo cluster dist tools checked-programs repository-programs test-programs test-tools \
+  full-test-tools test test-quick test-repeat test-full ci \
+  fmt fmt-check clippy lint links doc layout deny audit reference dashboards manifests screenshots proto workspace-hack \
   bench bench-e2e soak soak-faults soak-tenants simulate fuzz
 
 help: ## List these commands.
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/\1\t\2/p' Makefile | expand -t 14
 
 # Lets the compiler use huge pages: https://jemalloc.net/jemalloc.3.html#opt.thp
-programs test-programs clippy: export MALLOC_CONF ?= thp:always,metadata_thp:always
+programs checked-programs repository-programs test-programs clippy: export MALLOC_CONF ?= thp:always,metadata_thp:always
 # One call for all programs: separate calls would enable different features of shared dependencies, and build
 # them again. Two more jobs than CPUs let the app crate start while large crates are still compiled.
 # The only default feature is Kafka, whose C libraries take minutes to build.
@@ -87,7 +88,7 @@ version: ## Set VERSION=X.Y.Z in all files, and fold changelog.d into the change
 	@operations/tools/version.py "$${VERSION:-}"
 
 fixtures: CHECKSUMS := integration/testdata/released.sha256
-fixtures: test-programs ## For a release: keep a data directory of this version, and freeze the fixtures of all formats.
+fixtures: checked-programs ## For a release: keep a data directory of this version, and freeze the fixtures of all formats.
 	python3 -B integration/python/stored_data.py record $(TARGET_DIR)/debug/spanmill integration/testdata/releases/v$(CURRENT_VERSION)
 	@# Only new files are added, so that a changed fixture still fails.
 	new=$$(find pkg integration/testdata/releases -type f \( -path 'pkg/*/testdata/formats/*/*' -o -path 'integration/*' \) | grep -vxFf <(cut -c 67- $(CHECKSUMS)) | sort); \
@@ -99,10 +100,22 @@ $(TOOLS)/zigbuild/.installed: Makefile
 	  cargo-zigbuild==$(CARGO_ZIGBUILD_VERSION) ziglang==$(ZIGLANG_VERSION)
 	touch $@
 
-# One call for programs and tests, for all targets that need one of them: separate calls would enable different
-# features of shared dependencies, and build everything again. --benches adds the tests of targets with `test = false`.
-test-programs:
-	cargo build --workspace --bins --tests --benches $(LOCKED)
+# These packages have no examples. That option only enables the dev-dependencies, and so the features that all tests use.
+BUILD_LIKE_TESTS := cargo build $(LOCKED) --bins --examples
+OPTIMIZED        := --config .cargo/optimized.toml
+TEST_LIST        := $(TARGET_DIR)/test-programs.json
+
+# The programs that tests start.
+checked-programs:
+	$(BUILD_LIKE_TESTS) $(OPTIMIZED) -p spanmill -p spanmillctl -p spangen -p rw-sender-harness
+
+# The programs that check this repository, and generate its reference.
+repository-programs:
+	$(BUILD_LIKE_TESTS) -p reference -p xtask
+
+test-programs: checked-programs
+	@$(FETCH) cargo-nextest
+	integration/build-tests.py $(LOCKED) >$(TEST_LIST)
 
 # What cannot be had is no error here. The tests that need it are skipped.
 test-tools:
@@ -125,18 +138,17 @@ tools: test-tools $(VENV)/.lint-installed $(LINT)/node_modules/.installed ## Get
 # Test slots. Busy tests take two (.config/nextest.toml).
 TEST_THREADS ?= $(shell echo $$((2 * $(CPUS) + 4)))
 TEST_PROFILE := default
-# Includes what plain `cargo test` leaves out: targets with `test = false`, and ignored tests except for measurements.
-ALL_TESTS    := --workspace --lib --bins --tests --run-ignored all --filterset 'not test(/_with_the_tenants_of_a_file$$/)'
+# Includes the ignored tests, except for measurements.
+ALL_TESTS    := --binaries-metadata $(TEST_LIST) --run-ignored all --filterset 'not test(/_with_the_tenants_of_a_file$$/)'
 RUN_TESTS     = SPANMILL_BIN_DIR=$(TARGET_DIR)/debug NEXTEST_TEST_THREADS=$(TEST_THREADS) \
-  integration/run-tests.sh $(ALL_TESTS) $(LOCKED)
+  integration/run-tests.sh $(ALL_TESTS)
 
-test: test-tools test-programs ## Get what the tests need, and run them; with TESTS=WORD those with this word in their name.
+test: test-tools test-programs repository-programs ## Get what the tests need, and run them; with TESTS=WORD those with this word in their name.
 	$(TARGET_DIR)/debug/reference --check
 	$(if $(TESTS),,cargo test --doc --workspace $(LOCKED) --quiet)
 	$(RUN_TESTS) --profile $(TEST_PROFILE) --no-fail-fast $(TESTS)
 
 test-quick: test-programs ## Run the tests that need no other programs (.config/nextest.toml lists the others).
-	@$(FETCH) cargo-nextest
 	@# Smaller loads (integration/src/quick.rs), 25 seeds for each simulation, and 64 cases for each
 	@# property test instead of 256.
 	SPANMILL_QUICK_TESTS=1 SPANMILL_SIMULATION_SEEDS=0..25 PROPTEST_CASES=64 $(RUN_TESTS) --profile quick
@@ -144,9 +156,8 @@ test-quick: test-programs ## Run the tests that need no other programs (.config/
 ROUNDS ?= 20
 
 test-repeat: test-programs ## Find races: repeat the short integration tests side by side for ROUNDS (20), and list the failures.
-	@$(FETCH) cargo-nextest
 	@# With the niceness of `make test` (integration/run-tests.sh).
-	SPANMILL_QUICK_TESTS=1 SPANMILL_BIN_DIR=$(TARGET_DIR)/debug nice -n 5 cargo nextest run $(ALL_TESTS) $(LOCKED) --profile repeat \
+	SPANMILL_QUICK_TESTS=1 SPANMILL_BIN_DIR=$(TARGET_DIR)/debug nice -n 5 cargo nextest run $(ALL_TESTS) --profile repeat \
 	  --test-threads $(TEST_THREADS) --stress-count $(ROUNDS) --color never $(if $(TESTS),--ignore-default-filter $(TESTS)) 2>&1 \
 	  | tee $(TARGET_DIR)/test-repeat.log
 	@# nextest exits with 0 if the last round has passed.
@@ -170,6 +181,8 @@ test-full: full-test-tools test-programs doc ## Run all tests with a random SEED
 CI_STEPS := fmt-check lint links deny audit clippy layout test
 
 ci: export CI := true
+# CI builds each state once, so increments would only cost time and disk space.
+ci: export CARGO_INCREMENTAL := 0
 ci: ## Run all checks that a change must pass: exactly what CI runs.
 	@for step in $(CI_STEPS); do \
 	  printf '\n== %s (%d s since the start)\n' "$$step" "$$SECONDS"; \
@@ -197,10 +210,10 @@ links: $(VENV)/.lint-installed ## Check the links in pages, messages, alerts and
 doc:
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps $(LOCKED)
 
-layout: test-programs ## Check crate levels, module layers, file lengths, and the names of metrics in operations/.
+layout: repository-programs ## Check crate levels, module layers, file lengths, and the names of metrics in operations/.
 	$(TARGET_DIR)/debug/xtask layout
 
-reference: test-programs ## Generate the pages in docs/reference; `make test` checks them.
+reference: repository-programs ## Generate the pages in docs/reference; `make test` checks them.
 	$(TARGET_DIR)/debug/reference
 
 dashboards: $(VENV)/.installed ## Generate dashboards and recording rules from operations/mixin; `make test` checks them.
@@ -216,6 +229,10 @@ screenshots: programs $(VENV)/.installed ## Take the screenshots for the README 
 
 proto: ## Generate the protobuf code in pkg/base/proto; `make test` checks it.
 	SPANMILL_GENERATE=1 cargo test --quiet $(LOCKED) -p spanmill-proto --test generated
+
+workspace-hack: ## Generate the features in integration/workspace-hack, after a change of dependencies; `make test` checks them.
+	@$(FETCH) cargo-hakari
+	cargo hakari generate
 
 deny: ## Check licenses, banned crates and sources of dependencies.
 	@$(FETCH) cargo-deny
@@ -238,10 +255,10 @@ bench-e2e: test-programs $(if $(PROGRAMS),,dist-programs) ## Measure the program
 soak: $(if $(SOAK_ARGS),,soak-faults) soak-tenants ## Run the next two; with SOAK_ARGS only soak-tenants.
 
 soak-faults: test-programs ## Cause random faults in a cluster for SOAK_DURATION (20m), by SOAK_SEED (1).
-	@$(FETCH) cargo-nextest faketime ip nft prometheus
+	@$(FETCH) faketime ip nft prometheus
 	SPANMILL_BIN_DIR=$(TARGET_DIR)/debug \
 	SPANMILL_SOAK_DURATION=$(or $(SOAK_DURATION),20m) SPANMILL_SOAK_SEED=$(or $(SOAK_SEED),1) \
-	  cargo nextest run --profile soak --workspace $(LOCKED) --no-capture cluster::random_faults
+	  cargo nextest run $(ALL_TESTS) --profile soak --no-capture random_faults::
 
 soak-tenants: test-programs $(if $(PROGRAMS),,dist-programs) ## Measure how much one tenant slows down others, in 256 and 512 MiB (needs the right to create cgroups).
 	@$(FETCH) slowhttptest
@@ -249,9 +266,8 @@ soak-tenants: test-programs $(if $(PROGRAMS),,dist-programs) ## Measure how much
 
 simulate: SIMULATION_SEEDS ?= 500..5000
 simulate: ## Simulate clusters with SIMULATION_SEEDS (500..5000).
-	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-node -p spanmill-ring \
-	  --test simulation -- --include-ignored --nocapture every_ whatever_happens
-	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) -p spanmill-generator --lib -- --include-ignored whatever_happens
+	SPANMILL_SIMULATION_SEEDS=$(SIMULATION_SEEDS) cargo test $(LOCKED) $(OPTIMIZED) -p spanmill-simulation \
+	  --test routing --test gossip --test homes -- --nocapture every_ whatever_happens
 
 # Directory in pkg, and target.
 FUZZ_TARGETS := base/otlp/view base/otlp/json ingest/distributor/conversion tenants/overrides/overrides \
@@ -263,7 +279,7 @@ fuzz: ## Fuzz every decoder for FUZZ_SECONDS (60), one on each core.
 	# --examples enables the same dependency features as tests, so that
 	# dependencies are built only once.
 	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/integration/fuzz/rustc.sh \
-	  cargo build $(LOCKED) --workspace --features spanmill-fuzz/fuzz --examples \
+	  cargo build $(LOCKED) $(OPTIMIZED) --workspace --features spanmill-fuzz/fuzz --examples \
 	    $(foreach target,$(FUZZ_TARGETS),--bin $(notdir $(target)))
 	@$(MAKE) --no-print-directory --jobs="$(CPUS)" --output-sync $(FUZZ_TARGETS:%=fuzz/%)
 

@@ -40,7 +40,9 @@ fn build() -> anyhow::Result<PathBuf> {
     let name = profile.file_name().and_then(OsStr::to_str);
     let name = name.filter(|name| *name != "debug").unwrap_or("dev");
     let output = Command::new(cargo)
-        .args(["build", "--quiet", "--bins"])
+        // As `make test` builds them.
+        .args(["build", "--quiet", "--bins", "--examples"])
+        .args(["--config", "../.cargo/optimized.toml"])
         .args(["-p", "spanmill", "-p", "spanmillctl", "-p", "spangen"])
         .args(["-p", "rw-sender-harness"])
         .arg("--target-dir")

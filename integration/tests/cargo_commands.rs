@@ -1,4 +1,4 @@
-//! Checks which crates `cargo install` and plain `cargo test` build.
+//! Checks which crates `cargo install` and `cargo test` build.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -49,21 +49,44 @@ fn make_test_reuses_the_crates_of_cargo_test() {
     assert_eq!(names(default.difference(&all)), [""; 0]);
 }
 
+fn metadata() -> Value {
+    serde_json::from_str(&cargo(&["metadata", "--no-deps", "--format-version=1"])).unwrap()
+}
+
 #[test]
-fn cargo_test_covers_exactly_the_crates_that_need_no_librdkafka() {
+fn tests_of_one_crate_reuse_the_dependencies_of_make_test() {
+    let all = crates(&["--workspace"]);
+    for package in metadata()["packages"].as_array().unwrap() {
+        let name = package["name"].as_str().unwrap();
+        // These have no tests.
+        if ["spanmill-fuzz", "spanmill-workspace-hack"].contains(&name) {
+            continue;
+        }
+        let own = crates(&["--package", name]);
+        let mut built_again = names(own.difference(&all));
+        built_again.retain(|other| *other != name);
+        assert_eq!(
+            built_again, [""; 0],
+            "{name} needs the dev-dependency `workspace-hack`, or run `make workspace-hack`"
+        );
+    }
+}
+
+#[test]
+fn cargo_test_covers_all_crates_but_the_simulations_and_those_that_need_librdkafka() {
     let dependents = crates(&["--workspace", "--invert=rdkafka-sys"]);
     let dependents = names(dependents.iter());
-    let metadata = cargo(&["metadata", "--no-deps", "--format-version=1"]);
-    let metadata: Value = serde_json::from_str(&metadata).unwrap();
+    let metadata = metadata();
     let default_members = metadata["workspace_default_members"].as_array().unwrap();
     for package in metadata["packages"].as_array().unwrap() {
         let name = package["name"].as_str().unwrap();
         let mut targets = package["targets"].as_array().unwrap().iter();
         let is_tested = default_members.contains(&package["id"])
             && targets.any(|target| target["test"] == true || target["doctest"] == true);
+        let is_left_out = ["spanmill-simulation", "spanmill-workspace-hack"].contains(&name);
         assert_eq!(
             is_tested,
-            !dependents.contains(&name),
+            !is_left_out && !dependents.contains(&name),
             "{name}: see `default-members` in Cargo.toml"
         );
     }

@@ -83,6 +83,7 @@ fetch() {
     actionlint) conda actionlint actionlint 1.7.12 ;;
     cargo-audit) cargo_tool cargo-audit 0.22.1 ;;
     cargo-deny) cargo_tool cargo-deny 0.19.0 ;;
+    cargo-hakari) built cargo-hakari 0.9.39 ;;
     cargo-nextest) cargo_tool cargo-nextest 0.9.132 ;;
     # It must have the version of the library.
     gungraun-runner) built "$1" "$(sed -n '/^name = "gungraun"$/{n;s/version = "\(.*\)"/\1/p}' "$here/../../Cargo.lock")" ;;

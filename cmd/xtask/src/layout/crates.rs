@@ -26,6 +26,7 @@ const LEVELS: [&[&str]; 12] = [
         "pkg/web/api",
         "pkg/base/encoding",
         "integration/fixtures",
+        WORKSPACE_HACK,
         "pkg/cluster/homes",
         "pkg/addons/kafka/kafka-ffi",
         "cmd/manual",
@@ -81,6 +82,9 @@ const LEVELS: [&[&str]; 12] = [
     &["pkg/app"],
     &["cmd/*", "integration", "integration/*"],
 ];
+
+/// The crate that enables the features of all dependencies in tests. It has no code that a test could use.
+const WORKSPACE_HACK: &str = "integration/workspace-hack";
 
 /// The only crate that may have `unsafe` code, which the lints of the workspace forbid.
 const UNSAFE_CRATE: &str = "pkg/addons/kafka/kafka-ffi";
@@ -176,6 +180,9 @@ fn chain_to_io_library(metadata: &Metadata, start: &Package) -> Option<String> {
         let mut packages = metadata.packages.iter();
         let package = packages.find(|it| it.manifest_path.parent() == dependency.path.as_deref());
         if let Some(package) = package
+            && !package
+                .manifest_path
+                .ends_with(format!("{WORKSPACE_HACK}/Cargo.toml"))
             && visited.insert(&package.manifest_path)
         {
             // Cargo does not build the tests of a dependency.

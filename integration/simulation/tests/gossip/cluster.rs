@@ -10,8 +10,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use lifecycle::TaskGroup;
 use placement::{Member, MemberState, Role, placement_hash};
+use ring::{Identity, MemberlistConfig, Ring, RingMetrics};
 use settings::Secret;
-use spanmill_ring::{Identity, MemberlistConfig, Ring, RingMetrics};
 use tokio::time::{Instant, sleep};
 
 use crate::world::World;

@@ -14,7 +14,7 @@ use model::Clock;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use spanmill_ring::DatagramSocket;
+use ring::DatagramSocket;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 

@@ -1,6 +1,6 @@
 //! Three generators, the network between them, and a destination that judges their samples.
 
-use spanmill_homes::Ticket;
+use homes::Ticket;
 
 use crate::Bug;
 use crate::host::{Sample, Spans, TWICE};

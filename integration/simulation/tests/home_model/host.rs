@@ -1,7 +1,7 @@
 //! A host with one counter, whose value shows which pushes it has counted.
 
 use bytes::Bytes;
-use spanmill_homes::{Collection, Event, Host, Increments, Request, Snapshot, Ticket};
+use homes::{Collection, Event, Host, Increments, Request, Snapshot, Ticket};
 
 use crate::Bug;
 use crate::node::index;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanmill_homes::{Answer, Epoch, Kind, Outcome, Peer, Request, Roster, Step, Tenant, View};
+use homes::{Answer, Epoch, Kind, Outcome, Peer, Request, Roster, Step, Tenant, View};
 
 use crate::host::Counter;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanmill_homes::{
+use homes::{
     Answer, Collection, Epoch, Kind, Mark, Outcome, Peer, Request, Roster, Saved, Step, Tenant,
     Ticket, View, Voters,
 };

@@ -6,7 +6,7 @@ use std::ops::Index;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
-use spanmill_homes::{Answer, Request, Ticket};
+use homes::{Answer, Request, Ticket};
 
 use crate::host::{Effects, Sample, Spans};
 use crate::node::{Facts, Node, Opinion, Process};

@@ -15,13 +15,13 @@ use hyper::server::conn::http2;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use model::{Push, PushError, PushOutcome, PushSpans};
+use node::push_services::push_record_routes;
 use node_client::{MetricsGeneratorClientConfig, NodeClient};
 use overrides::Overrides;
 use parking_lot::Mutex;
 use placement::{MemberState, Role};
 use ring::RingView;
 use server::{MemoryBudget, NodeAuthentication, NodeAuthenticationConfig, Tenancy};
-use spanmill_node::push_services::push_record_routes;
 use telemetry::MetricsRegistry;
 use tokio::time::{Instant, sleep};
 

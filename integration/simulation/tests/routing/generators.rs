@@ -20,6 +20,7 @@ use http_body_util::{BodyExt as _, StreamBody};
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use node::push_services::{NodePushDependencies, NodePushMetrics, NodePushService};
 use overrides::{
     IngestionConfig, Overrides, Processor, Processors, ServiceGraphsConfig, TenantConfig,
 };
@@ -30,7 +31,6 @@ use proto::cluster;
 use proto::otlp::collector::ExportTraceServiceRequest;
 use server::nodes::{NODE_PUSH_ALL, NODE_TAKE_ALL_EDGES, NOT_APPLIED_HEADER, NotApplied};
 use server::{MemoryBudget, NodeAuthentication, NodeAuthenticationConfig, Tenancy};
-use spanmill_node::push_services::{NodePushDependencies, NodePushMetrics, NodePushService};
 use telemetry::MetricsRegistry;
 use tokio::io::DuplexStream;
 use tokio::time::{Instant, sleep, timeout};

@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use homes::{Failure, Gossip, Heartbeat, Identity, Phase, Roster, Sighting, Stored, View, Voting};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use spanmill_homes::{
-    Failure, Gossip, Heartbeat, Identity, Phase, Roster, Sighting, Stored, View, Voting,
-};
 
 pub(crate) const SECOND: u64 = 1000;
 pub(crate) const MINUTE: u64 = 60 * SECOND;
-const TIMEOUT_MS: u64 = spanmill_homes::limits::CALL_TIMEOUT.as_millis() as u64;
+const TIMEOUT_MS: u64 = homes::limits::CALL_TIMEOUT.as_millis() as u64;
 
 pub(crate) struct Node {
     pub(crate) own: Identity,

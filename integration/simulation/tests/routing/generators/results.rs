@@ -67,8 +67,7 @@ impl Node {
         let tenancy = Tenancy {
             multitenancy_enabled: true,
         };
-        let routes =
-            spanmill_node::scrape_endpoint::routes(generator.clone(), tenancy, self.0.address, "");
+        let routes = node::scrape_endpoint::routes(generator.clone(), tenancy, self.0.address, "");
         let request = Request::get(format!("/metrics/generated?tenant={}", tenant()))
             .header("X-Scope-OrgID", TENANT)
             .body(Body::empty());
