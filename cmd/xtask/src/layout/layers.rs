@@ -27,6 +27,7 @@ const GENERATOR: Layers = &[
     &["homes", "query_evaluator"],
     &["persistence", "deletion"],
     &["generator"],
+    &["simulation_access"],
 ];
 
 const OVERRIDES: Layers = &[

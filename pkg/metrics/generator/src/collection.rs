@@ -8,4 +8,4 @@ mod held_samples;
 mod sample_times;
 
 pub(crate) use self::collector::{Collected, CollectionKind, Collector, CollectorState};
-pub(crate) use self::held_samples::HeldSamples;
+pub use self::held_samples::HeldSamples;

@@ -11,6 +11,7 @@ mod calls;
 mod copy_patches;
 mod entries;
 mod entry;
+pub(crate) mod internals;
 mod lock_waits;
 mod memory;
 mod metrics;
@@ -462,6 +463,3 @@ pub fn shard_settings(config: &TenantConfig) -> ShardSettings<'_> {
         home: &config.home_generator,
     }
 }
-
-#[cfg(test)]
-mod simulation;

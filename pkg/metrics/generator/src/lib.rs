@@ -8,6 +8,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
+//! | `simulation_access` | lets the simulation drive and inspect private parts |
 //! | `generator` | takes pushes and scrapes, and schedules collections |
 //! | `persistence`, `deletion` | restore and save all tenants; delete one |
 //! | `homes`, `query_evaluator` | in a cluster, agree on the one generator that writes a tenant's series; run the queries of query metrics |
@@ -30,6 +31,8 @@ mod metrics;
 mod persistence;
 mod push;
 mod query_evaluator;
+#[doc(hidden)]
+pub mod simulation_access;
 mod state;
 mod tenant_settings;
 mod tenant_threads;

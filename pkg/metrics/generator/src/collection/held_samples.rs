@@ -33,8 +33,9 @@ const TYPES: [MetricType; 3] = [
 
 /// The samples of a collection that have the same external labels.
 #[derive(Debug, Default)]
-pub(crate) struct HeldSamples {
-    pub(crate) external_labels: Vec<(String, String)>,
+pub struct HeldSamples {
+    /// The labels that destinations get with every series.
+    pub external_labels: Vec<(String, String)>,
     pub(crate) trace_id_label: String,
     /// The time of the first push in these samples; 0 if there was none.
     pub(crate) pushed_ms: i64,
@@ -126,7 +127,7 @@ impl HeldSamples {
     }
 
     /// Repeats all calls for a sink.
-    pub(crate) fn replay(&self, sink: &mut impl SampleSink) {
+    pub fn replay(&self, sink: &mut impl SampleSink) {
         // They were recorded by this process, or checked when they were decoded.
         let _ = self.try_to_replay(sink).ok().expected();
     }

@@ -114,8 +114,25 @@ fn remove_list(state_dir: &StateDir) {
 
 #[cfg(test)]
 mod tests {
+    use placement::{MemberState, Role};
+
     use super::*;
-    use crate::homes::simulation::member;
+
+    /// Returns an active generator.
+    fn member(number: usize) -> Member {
+        Member {
+            id: format!("node-{number}").into(),
+            incarnation: 1,
+            role: Role::Generator,
+            state: MemberState::Active,
+            zone: "".into(),
+            address: ([127, 0, 0, 1], 9095).into(),
+            token_seed: number as u64,
+            tokens: placement::tokens::TOKENS,
+            version: "".into(),
+            is_alive: true,
+        }
+    }
 
     #[test]
     fn earlier_process_ends_the_wait_only_if_it_was_a_member_at_the_stop() {

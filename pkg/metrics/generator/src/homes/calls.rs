@@ -300,16 +300,6 @@ impl Homes {
         );
     }
 
-    /// Returns the calls to make now, for simulations, which have one thread.
-    #[cfg(test)]
-    pub(super) fn take_calls(&self, now: Instant) -> Vec<Call> {
-        let (calls, unsendable) = self.drain_outbox(now);
-        for requests in unsendable {
-            self.give_up(requests, now);
-        }
-        calls
-    }
-
     /// Handles the result of a call.
     pub fn finish(&self, call: Call, response: Result<Bytes, Failure>, now: Instant) {
         let _cork = self.cork(call.tickets.len(), now);

@@ -149,29 +149,39 @@ impl Entries {
         votes
     }
 
-    #[cfg(test)]
+    /// Returns whether the next tick visits a tenant. Only simulations call this.
     pub(super) fn is_awake(&self, tenant: &TenantId) -> bool {
         let visit = (Duration::ZERO, tenant.clone());
         self.0.read().visits.contains(&visit)
     }
 
-    /// Checks the table against a visit of all entries, after a tick.
-    #[cfg(test)]
-    pub(super) fn check(&self, now: Duration) {
+    /// Checks the table against a visit of all entries, after a tick. Only simulations call this: they have one thread,
+    /// so the order of the locks does not matter.
+    pub(super) fn check(&self, now: Duration) -> Result<(), String> {
         let tables = self.0.read();
         let slots = tables.entries.iter();
-        let visits = slots.map(|(id, it)| (it.visit_at, id.clone()));
-        assert_eq!(tables.visits, BTreeSet::from_iter(visits));
+        let visits = BTreeSet::from_iter(slots.map(|(id, it)| (it.visit_at, id.clone())));
+        if tables.visits != visits {
+            return Err(format!("visits are {:?}, not {visits:?}", tables.visits));
+        }
         let mut resting = Totals::default();
-        for slot in tables.entries.values().filter(|it| !it.visit_at.is_zero()) {
-            let (view, placement) = (tables.view.upgrade(), tables.placement.upgrade());
+        for (tenant, slot) in (tables.entries.iter()).filter(|(_, it)| !it.visit_at.is_zero()) {
+            let seen = tables.view.upgrade().zip(tables.placement.upgrade());
             let entry = slot.entry.lock();
-            let until = entry.rests_until(&view.unwrap(), &placement.unwrap(), now);
-            assert_eq!(until, Some(slot.visit_at));
+            let until = seen.and_then(|(view, ring)| entry.rests_until(&view, &ring, now));
+            if until != Some(slot.visit_at) {
+                return Err(format!(
+                    "{tenant} rests until {until:?}, not {:?}",
+                    slot.visit_at
+                ));
+            }
             resting.homes += usize::from(entry.machine.is_home());
             resting.copy_bytes += entry.machine.copy_bytes();
         }
-        assert_eq!(tables.resting, resting);
+        if tables.resting != resting {
+            return Err(format!("totals are {:?}, not {resting:?}", tables.resting));
+        }
+        Ok(())
     }
 }
 

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use generator::simulation_access::Schedule;
+use generator::{Call, TICK};
 use model::TenantId;
 use prost::Message as _;
 use proto::cluster::HomeRequests;
@@ -12,9 +14,6 @@ use proto::cluster::HomeRequests;
 use super::Bug;
 use super::cluster::{Cluster, GENERATORS, Options, TICK_MS, request};
 use super::node::COLLECTION_INTERVAL_MS;
-use crate::Generator;
-use crate::generator::schedule::Schedule;
-use crate::homes::{Call, TICK};
 
 /// CPU time in microseconds: to send or to answer a call, for each request in it, and for each tenant in a tick.
 pub(super) const CALL_US: u64 = 100;
@@ -89,10 +88,8 @@ impl Cluster {
             process.homes.clone().unwrap(),
         );
         if now_ms >= cpu.schedule_ms {
-            let generator = Generator::with_homes(homes.clone());
-            let pause = cpu
-                .schedule
-                .collect_due(&generator, move || Some(now), |_| false);
+            let generator = homes.generator();
+            let pause = cpu.schedule.collect_due(&generator, now, false);
             cpu.schedule_ms = now_ms + pause.as_millis() as u64;
         }
         if now_ms >= cpu.tick_ms {
@@ -103,7 +100,7 @@ impl Cluster {
                 cpu.throttled_files += new_files;
             }
             cpu.enqueue(FILE_US * new_files, now_ms);
-            cpu.enqueue(TENANT_US * homes.entries().len() as u64, now_ms);
+            cpu.enqueue(TENANT_US * homes.internals().entries().len() as u64, now_ms);
             cpu.tick_ms = now_ms + homes.throttle().stretch(TICK).as_millis() as u64;
         }
         if *cpu.heartbeat_ms.get_or_insert(turn_ms) < now_ms + TICK_MS {
@@ -122,7 +119,7 @@ impl Cluster {
             let wall_ms = self.nodes[0].wall_ms(self.now_ms);
             let push = request(tenant.clone(), "name", self.now_ms, wall_ms);
             let homes = self.nodes[*first].accepting().unwrap();
-            homes.tenants.push(&push).unwrap().unwrap();
+            homes.tenants().push(&push).unwrap().unwrap();
             *self
                 .sent
                 .entry((tenant.clone(), String::new()))
@@ -145,7 +142,7 @@ impl Cluster {
     fn terms(&self) -> BTreeMap<String, u64> {
         let mut terms = BTreeMap::new();
         let generators = self.nodes.iter().filter_map(|node| node.accepting());
-        for (tenant, vote) in generators.flat_map(|homes| homes.state.entries.votes()) {
+        for (tenant, vote) in generators.flat_map(|homes| homes.internals().votes()) {
             let promised = serde_json::to_value(vote).unwrap()["promised"].as_u64();
             let term = terms.entry(tenant).or_default();
             *term = promised.unwrap().max(*term);

@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use generator::MemoryUse;
+use generator::simulation_access::Homes;
 use model::TenantId;
 use parking_lot::Mutex;
 
 use super::cluster::{Cluster, GENERATORS, Options, TICK_MS, request};
 use super::node::COLLECTION_INTERVAL_MS;
 use super::seeds;
-use crate::homes::{Homes, MemoryUse};
 
 /// The limit of a generator, and the memory at which the kernel kills it.
 const LIMIT: u64 = 36 << 20;
@@ -48,14 +49,14 @@ struct Run {
 impl Model {
     fn used(&self, homes: &Homes) -> u64 {
         let series = |tenant: &TenantId| {
-            let instance = homes.tenants.get(tenant);
+            let instance = homes.tenants().get(tenant);
             instance.map_or(0, |it| it.registry().active().series) * SERIES_BYTES
         };
         let mut states = self.states.lock();
         let before = std::mem::take(&mut *states);
-        for (tenant, entry) in homes.entries() {
-            let bytes = entry.try_lock().map(|entry| {
-                let machine = &entry.machine;
+        for (tenant, entry) in homes.internals().entries() {
+            let bytes = entry.try_read(|entry| {
+                let machine = entry.machine;
                 let own = machine.largest_state_bytes() as u64 * u64::from(machine.is_home());
                 let round = (own + series(&tenant)) * u64::from(machine.has_round());
                 // A new home shares its first state with the copy or the final state that it has continued.
@@ -64,7 +65,7 @@ impl Model {
             let bytes = bytes.or(before.get(&tenant).copied());
             states.insert(tenant, bytes.unwrap_or(0));
         }
-        let series: u64 = homes.tenants.all().iter().map(|(id, _)| series(id)).sum();
+        let series: u64 = homes.tenants().all().iter().map(|(id, _)| series(id)).sum();
         self.base.load(Ordering::Relaxed) + series + states.values().sum::<u64>()
     }
 }
@@ -98,11 +99,9 @@ impl Run {
         if self.ignores_limit {
             return;
         }
-        let Homes { tenants, state } = self.homes(number);
-        let (tenants, state) = (Arc::downgrade(tenants), Arc::downgrade(state));
+        let upgrade = self.homes(number).downgrade();
         self.homes(number).limit_memory(move || {
-            let (tenants, state) = (tenants.upgrade().unwrap(), state.upgrade().unwrap());
-            let used = model.used(&Homes { tenants, state });
+            let used = model.used(&upgrade().unwrap());
             MemoryUse { used, limit: LIMIT }
         });
     }
@@ -121,13 +120,13 @@ impl Run {
 
     fn push(&mut self, index: usize, name: u64, to: usize) {
         let (tenant, spans) = self.large[index].clone();
-        if self.homes(to).waits_for_memory(&tenant) {
+        if self.homes(to).generator().waits_for_memory(&tenant) {
             self.rejected += 1;
             return;
         }
         let wall_ms = self.cluster.nodes[0].wall_ms(self.cluster.now_ms);
         let push = request(tenant, &format!("{name:x<NAME_BYTES$}"), spans + 1, wall_ms);
-        self.homes(to).tenants.push(&push).unwrap().unwrap();
+        self.homes(to).tenants().push(&push).unwrap().unwrap();
         self.large[index].1 += 1;
     }
 
@@ -186,7 +185,7 @@ impl Run {
 
     fn homes_of(&self, index: usize) -> Vec<usize> {
         let mut numbers = self.cluster.started();
-        let instance = |number| self.homes(number).tenants.get(&self.large[index].0);
+        let instance = |number| self.homes(number).tenants().get(&self.large[index].0);
         numbers.retain(|number| instance(*number).is_some_and(|it| it.is_home()));
         numbers
     }
@@ -200,7 +199,7 @@ impl Run {
     }
 
     fn waiting(&self, number: usize) -> i64 {
-        self.cluster.nodes[number].metrics.without_memory.get()
+        self.cluster.nodes[number].counts().without_memory
     }
 
     /// Checks that no counter was reset, and that each tenant with ids has all but `may_lose` of its spans.
@@ -286,10 +285,7 @@ fn tenant_without_a_copy_waits_for_a_home_that_is_away_for_minutes() -> Result<(
     [2, 3].iter().for_each(|number| run.fill(*number, 83));
     run.add_tenant(1, 900);
     run.wait(INTERVAL_MS)?;
-    assert_eq!(
-        run.cluster.nodes[1].metrics.unconfirmed_collections.get(),
-        1
-    );
+    assert_eq!(run.cluster.nodes[1].counts().unconfirmed_collections, 1);
     run.stop(1)?;
     run.wait(15_000)?;
     let (first, accepted) = (run.cluster.order(0, &run.large[0].0)[0], run.large[0].1);

@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::sync::mpsc::TryRecvError;
 
+use generator::simulation_access::{PendingScrape, Tenants};
+use generator::{ScrapedSeries, Scraper};
 use model::TenantId;
 
 use super::deployment::Deployment;
 use super::destination::Destination;
-use crate::homes::simulation::cluster::TICK_MS;
-use crate::{ScrapedSeries, Scraper};
+use crate::cluster::TICK_MS;
 
 /// The time after which a scrape fails, in milliseconds.
 const TIMEOUT_MS: u64 = 3_000;
@@ -38,21 +39,18 @@ impl Prometheus {
             last_ms: self.visits.get(&key).copied().unwrap_or(0),
             first_ms: 0,
         };
-        let pending = target.request(Some(&scraper), false, deployment.now());
+        let pending = PendingScrape::request(&target, &scraper, deployment.now());
         for _ in 0..TIMEOUT_MS / TICK_MS {
-            let answer = pending.answer.try_recv();
-            let series = answer
-                .as_ref()
-                .ok()
-                .and_then(|safe| target.read(&pending, safe));
+            let answer = pending.try_read(&target);
             deployment.wait(TICK_MS);
-            if let Some(series) = series {
-                self.visits.insert(key, series.scrape.now_ms);
-                self.store(tenant, series, deployment.now_ms());
-                return true;
-            }
-            if answer.err() != Some(TryRecvError::Empty) {
-                break;
+            match answer {
+                Ok(Some(series)) => {
+                    self.visits.insert(key, series.scrape.now_ms);
+                    self.store(tenant, series, deployment.now_ms());
+                    return true;
+                }
+                Err(TryRecvError::Empty) => {}
+                Ok(None) | Err(TryRecvError::Disconnected) => break,
             }
         }
         false
@@ -80,13 +78,11 @@ impl Prometheus {
 /// Returns whether the home of a tenant expects a scraper, and the length of its longest queue for one.
 pub(super) fn state_of(deployment: &Deployment, tenant: &TenantId) -> (bool, usize) {
     let generators = deployment.generators();
-    let instances = generators.iter().filter_map(|it| it.tenants.get(tenant));
+    let instances = generators
+        .iter()
+        .filter_map(|it| Tenants::of(it).get(tenant));
     let Some(home) = instances.into_iter().find(|it| it.is_home()) else {
         return (false, 0);
     };
-    let is_expected = home
-        .scrape_marks
-        .scraped(home.clock.unix_millis())
-        .is_some();
-    (is_expected, home.registry().unscraped_depth())
+    (home.expects_scraper(), home.registry().unscraped_depth())
 }

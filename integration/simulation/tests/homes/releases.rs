@@ -2,11 +2,10 @@
 
 use std::fs;
 
-use proto::cluster::SavedHome;
+use generator::simulation_access::edit_saved_homes;
 
 use super::cluster::{Cluster, Options};
 use super::node::Node;
-use crate::state::directory::{StateDir, StateFile};
 
 const GENERATORS: [usize; 3] = [1, 2, 3];
 
@@ -16,19 +15,14 @@ impl Node {
         for name in ["roster.json", "votes.json"] {
             fs::remove_file(self.directory.join(name)).unwrap();
         }
-        let state_dir = StateDir::open(self.directory.join("state"));
-        for directory in state_dir.directories().unwrap() {
-            let loaded: Option<(_, SavedHome)> = directory.load(StateFile::Home, 0).unwrap();
-            let Some((_, mut saved)) = loaded else {
-                continue;
-            };
+        edit_saved_homes(self.directory.join("state"), |saved| {
             saved.tenures.clear();
             if let Some(state) = &mut saved.state {
                 (state.epoch, state.last_sample_ms, state.spans) = (0, 0, 0);
                 state.ancestry.clear();
             }
-            directory.save(StateFile::Home, &saved, 0).unwrap();
-        }
+        })
+        .unwrap();
     }
 
     fn save_generators(&self, now_ms: u64) {

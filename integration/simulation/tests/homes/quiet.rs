@@ -54,7 +54,7 @@ impl Cluster {
                 self.wait_between(2 * COLLECTION_INTERVAL_MS..SETTLING_MS);
             }
             for home in self.started() {
-                let instance = self.nodes[home].accepting().unwrap().tenants.get(&tenant);
+                let instance = self.nodes[home].accepting().unwrap().tenants().get(&tenant);
                 if instance.is_some_and(|it| it.is_home()) {
                     self.crash(home, self.now_ms);
                 }
@@ -72,7 +72,7 @@ impl Cluster {
     fn is_frozen_home(&self, number: usize) -> bool {
         let node = &self.nodes[number];
         let homes = node.process.iter().flat_map(|process| &process.homes);
-        let mut instances = homes.flat_map(|homes| homes.tenants.all());
+        let mut instances = homes.flat_map(|homes| homes.tenants().all());
         node.is_frozen && instances.any(|(_, instance)| instance.is_home())
     }
 
@@ -85,8 +85,8 @@ impl Cluster {
             self.wait(TICK_MS);
             for homes in self.nodes.iter().filter_map(|node| node.accepting()) {
                 // Pushes give a helper counts at any time, so it does not rest.
-                let is_helper = homes.tenants.get(tenant).is_some_and(|it| !it.is_home());
-                visits += u64::from(!is_helper && homes.state.entries.is_awake(tenant));
+                let is_helper = homes.tenants().get(tenant).is_some_and(|it| !it.is_home());
+                visits += u64::from(!is_helper && homes.internals().is_awake(tenant));
             }
         }
         let problem = match (before, self.newest_copy(tenant)) {
@@ -109,8 +109,11 @@ impl Cluster {
     /// Returns the holder of the newest copy, with its version and body.
     fn newest_copy(&self, tenant: &TenantId) -> Option<(usize, (homes::Version, Bytes))> {
         let copies = self.started().into_iter().filter_map(|number| {
-            let entry = self.nodes[number].accepting()?.state.entries.get(tenant)?;
-            let copy = entry.lock().machine.copy()?.clone();
+            let entry = self.nodes[number]
+                .accepting()?
+                .internals()
+                .existing_entry(tenant)?;
+            let copy = entry.read(|it| it.machine.copy().cloned())?;
             Some((number, (copy.mark.version, copy.body)))
         });
         copies.max_by_key(|(_, (version, _))| *version)

@@ -3,16 +3,17 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
+use generator::simulation_access::{Homes, Schedule, single_process};
+use generator::{Dependencies, Generator};
 use model::Clock;
 use overrides::TenantConfig;
 use tempfile::TempDir;
 
 use super::Surroundings;
-use crate::generator::schedule::Schedule;
-use crate::homes::simulation::cluster::{Cluster, GENERATORS, Options, TICK_MS};
-use crate::homes::simulation::network::Traffic;
-use crate::tenants::instance::tests::dependencies;
-use crate::{Dependencies, Generator};
+use crate::cluster::{Cluster, GENERATORS, Options, TICK_MS};
+use crate::dependencies;
+use crate::network::Traffic;
+use crate::node::Node;
 
 /// The wall clock of a single process at the start, in milliseconds since the Unix epoch.
 const BEGIN_MS: u64 = 1_700_000_000_000;
@@ -79,7 +80,7 @@ impl Deployment {
             Generators::Single { generator, .. } => vec![generator.clone()],
             Generators::Cluster(cluster) => {
                 let homes = cluster.nodes.iter().filter_map(|node| node.accepting());
-                homes.cloned().map(Generator::with_homes).collect()
+                homes.map(Homes::generator).collect()
             }
         }
     }
@@ -89,10 +90,10 @@ impl Deployment {
         let Generators::Cluster(cluster) = &self.generators else {
             return (0, 0);
         };
-        let metrics = cluster.nodes.iter().map(|node| &node.metrics);
+        let metrics = cluster.nodes.iter().map(Node::counts);
         metrics.fold((0, 0), |(lost, rejected), it| {
-            let of_node = it.spans_lost.get() + it.dropped_collections.get();
-            (lost + of_node, rejected + it.series_rejected.get())
+            let of_node = it.spans_lost + it.dropped_collections;
+            (lost + of_node, rejected + it.series_rejected)
         })
     }
 
@@ -131,7 +132,7 @@ impl Deployment {
         for _ in 0..millis / TICK_MS {
             let mut round = |number, generator: &Generator, now| {
                 let schedule = self.schedules.entry(number).or_default();
-                schedule.collect_due(generator, move || Some(now), |_| true);
+                schedule.collect_due(generator, now, true);
             };
             match &mut self.generators {
                 Generators::Single { generator, now_ms } => {
@@ -155,7 +156,7 @@ impl Deployment {
                         else {
                             continue;
                         };
-                        let generator = Generator::with_homes(homes.clone());
+                        let generator = homes.generator();
                         round(node.number, &generator, cluster.now());
                         for tenant in generator
                             .tenants()
@@ -249,7 +250,7 @@ fn start_single(surroundings: &Surroundings, directory: &TempDir, now_ms: u64) -
         instance_label: format!("pod-{now_ms}").into(),
         ..dependencies(TenantConfig::default(), &clock)
     };
-    let generator = Generator::with_outlet(
+    let generator = single_process(
         surroundings.dependencies(dependencies),
         surroundings.outlet(GENERATORS.start),
     );

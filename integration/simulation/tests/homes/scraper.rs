@@ -1,15 +1,13 @@
 //! A model of a scraper, and of the node that passes its requests on to a tenant's home.
 
-use std::sync::Arc;
-use std::sync::mpsc::{self, TryRecvError};
+use std::sync::mpsc::TryRecvError;
 
+use generator::simulation_access::{Instance, PendingState};
 use model::{Exemplar, HistogramSample, LabelSet, Point, SampleSink, Series};
 use registry::{Registry, Scrape};
 
 use super::Bug;
 use super::cluster::Cluster;
-use crate::tenants::instance::Instance;
-use crate::tenants::round::SafeState;
 
 const INTERVAL_MS: u64 = 700;
 
@@ -25,8 +23,8 @@ pub(super) struct Scraper {
 /// A scrape that waits on a home for its copy.
 #[derive(Debug)]
 struct Pending {
-    home: Arc<Instance>,
-    series: mpsc::Receiver<SafeState>,
+    home: Instance,
+    series: PendingState,
 }
 
 /// The sum of all samples.
@@ -36,9 +34,9 @@ impl Cluster {
     /// Reads the answer to the last scrape, and starts the next one if it is due.
     pub(super) fn scrape(&mut self) {
         if let Some(pending) = self.scraper.pending.take() {
-            match pending.series.try_recv() {
-                Ok(safe) => {
-                    let registry = pending.home.role().registry_of(&safe.state).unwrap();
+            match pending.series.try_read(&pending.home) {
+                Ok(registry) => {
+                    let registry = registry.unwrap();
                     self.scraper.read(&registry, &pending.home, self.now_ms);
                 }
                 Err(TryRecvError::Empty) => self.scraper.pending = Some(pending),
@@ -60,7 +58,7 @@ impl Cluster {
             false => self.pick(&order),
         };
         let homes = self.nodes[number].accepting()?;
-        let instance = homes.tenants.get(&tenant)?;
+        let instance = homes.tenants().get(&tenant)?;
         let reads_the_registry = match self.options.bug {
             Some(Bug::AnswersScrapesItself) => !instance.is_home(),
             Some(Bug::AnswersScrapesBeforeTheCopy) => instance.is_home(),
@@ -71,10 +69,8 @@ impl Cluster {
                 .read(&instance.registry(), &instance, self.now_ms);
             return None;
         }
-        let (sender, series) = mpsc::sync_channel(1);
-        homes.scrape(&tenant, sender, self.now());
         Some(Pending {
-            series,
+            series: homes.scrape(&tenant, self.now()),
             home: instance,
         })
     }
@@ -83,7 +79,7 @@ impl Cluster {
 impl Scraper {
     fn read(&mut self, registry: &Registry, instance: &Instance, at_ms: u64) {
         let scrape = Scrape {
-            now_ms: instance.clock.unix_millis(),
+            now_ms: instance.clock().unix_millis(),
             ..Scrape::default()
         };
         let mut sum = Sum(0.0);

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use generator::simulation_access::{HomeCounts, Homes, Outlet};
+use generator::{ActivityMemory, Dependencies, GeneratorMetrics, HomeMetrics, Observation, Voter};
 use model::{Clock, ClusterSeed, TenantId};
 use overrides::{Overrides, Processor, Processors, TenantConfig};
 use placement::{Balancer, MeasuredTenant, Member, MemberState, NodeReport, Placement, Role};
@@ -15,9 +17,6 @@ use super::cluster::{GENERATORS, Options};
 use super::destination::Spool;
 use super::topic::TopicReader;
 use super::{Bug, member};
-use crate::homes::{HomeMetrics, Homes, Observation, Voter};
-use crate::tenants::outlet::Outlet;
-use crate::{ActivityMemory, Dependencies, GeneratorMetrics};
 
 /// The wall clock at the start, in milliseconds since the Unix epoch.
 const BEGIN_MS: u64 = 1_700_000_000_000;
@@ -173,8 +172,12 @@ impl Node {
             self.metrics.clone(),
             outlet,
         );
-        crate::persistence::restore(&homes.tenants, Some(&homes)).remove();
+        homes.generator().restore().remove();
         homes
+    }
+
+    pub(super) fn counts(&self) -> HomeCounts {
+        HomeCounts::of(&self.metrics)
     }
 
     pub(super) fn wall_ms(&self, now_ms: u64) -> u64 {
@@ -224,7 +227,7 @@ impl Process {
 
     /// Makes its next report. `tenant` uses a tenth of its home, and may move.
     pub(super) fn balance(&mut self, tenant: &TenantId, other_load: f64, now: (Instant, i64)) {
-        let instance = self.homes.as_ref().unwrap().tenants.get(tenant);
+        let instance = self.homes.as_ref().unwrap().tenants().get(tenant);
         let is_home = instance.is_some_and(|instance| instance.is_home());
         let other = TenantId::parse("other").unwrap();
         let loads = [(tenant, 0.1 * f64::from(is_home)), (&other, other_load)];

@@ -16,6 +16,8 @@ mod traffic;
 use std::sync::Arc;
 use std::time::Duration;
 
+use generator::Dependencies;
+use generator::simulation_access::Outlet;
 use model::TenantId;
 use overrides::{LimiterType, Overrides, Processor, TenantConfig};
 use parking_lot::Mutex;
@@ -26,8 +28,6 @@ use self::destination::{Destination, Quantity, Recorder};
 use self::scraper::Prometheus;
 use self::settings::{Change, Document};
 use self::traffic::{Burst, Truth};
-use crate::Dependencies;
-use crate::tenants::outlet::Outlet;
 
 const TENANTS: usize = 2;
 
@@ -202,7 +202,7 @@ impl Run {
                 let config = self.surroundings.overrides.for_tenant(&tenant.id);
                 let generator = &generators[node % generators.len()];
                 let push = burst.push(&tenant.id, generator.dependencies().clock.unix_nanos());
-                generator.tenants.push(&push).unwrap().unwrap();
+                generator.apply_push(&push).unwrap().unwrap();
                 tenant.truth.add(burst, &config, deployment.now_ms());
                 self.introduce_scraper(number);
             }

@@ -3,12 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use generator::simulation_access::{HeldSamples, Outlet};
 use model::{Exemplar, HistogramSample, LabelSet, Point, SampleSink, Series, TenantId};
 use parking_lot::Mutex;
-
-use crate::collection::HeldSamples;
-use crate::tenants::instance::Instance;
-use crate::tenants::outlet::Outlet;
 
 /// Stands for the span name of the overflow series.
 const OVERFLOW: &str = "overflow";
@@ -78,7 +75,7 @@ impl Spool {
 }
 
 impl Outlet for Spool {
-    fn append(&self, tenant: &TenantId, _: &Instance, held: &HeldSamples) {
+    fn append(&self, tenant: &TenantId, held: &HeldSamples, _: i64) {
         let (name, samples) = (String::new(), &mut *self.samples.lock());
         held.replay(&mut Sink {
             tenant,
@@ -88,11 +85,11 @@ impl Outlet for Spool {
         });
     }
 
-    fn newest_ms(&self, _: &TenantId, _: &Instance) -> Option<i64> {
+    fn newest_ms(&self, _: &TenantId) -> Option<i64> {
         None
     }
 
-    fn is_delivered(&self, tenant: &TenantId, _: &Instance) -> bool {
+    fn is_delivered(&self, tenant: &TenantId) -> bool {
         self.hides_samples
             || self
                 .samples

@@ -3,6 +3,14 @@
 //! Generators are the production code. The network, gossip, distributors, the destination and the scraper are models.
 //! A seed selects what the operator does and what fails. `SPANMILL_SIMULATION_SEEDS=FIRST..END` selects the seeds.
 
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::print_stdout,
+    reason = "a test fails by panicking, and prints the seed"
+)]
+
 mod changes;
 mod cluster;
 mod cpu;
@@ -23,11 +31,13 @@ mod topic;
 use std::ops::Range;
 use std::time::Duration;
 
+use generator::{ActivityMemory, Dependencies, GeneratorMetrics, TenantDeletionError};
+use model::Clock;
+use overrides::{Overrides, TenantConfig};
 use placement::{Member, MemberState, Role};
 
 use self::cluster::{Cluster, GENERATORS, Options};
 use self::scenario::{Scenario, run, run_with_topic, simulate};
-use crate::{Generator, TenantDeletionError};
 
 /// The seeds of `make test`. They include each scenario, and clusters in one, two and three zones.
 const SEEDS: Range<u64> = 0..90;
@@ -104,7 +114,7 @@ impl Bug {
 }
 
 /// Returns an active generator.
-pub(super) fn member(number: usize) -> Member {
+fn member(number: usize) -> Member {
     Member {
         id: format!("node-{number}").into(),
         incarnation: 1,
@@ -116,6 +126,25 @@ pub(super) fn member(number: usize) -> Member {
         tokens: placement::tokens::TOKENS,
         version: "".into(),
         is_alive: true,
+    }
+}
+
+/// Returns the dependencies of a generator without remote write and files.
+fn dependencies(config: TenantConfig, clock: &Clock) -> Dependencies {
+    Dependencies {
+        overrides: Overrides::fixed(config),
+        remote_write: None,
+        metrics: GeneratorMetrics::default(),
+        clock: clock.clone(),
+        max_lanes: 1,
+        deduplicate_pushes: false,
+        instance_label: "host-1".into(),
+        state_dir: None,
+        retire_after: Duration::ZERO,
+        scheduler: Default::default(),
+        activity: ActivityMemory::default(),
+        span_store: None,
+        usage: None,
     }
 }
 
@@ -266,10 +295,9 @@ fn generator_without_a_seat_gets_no_requests_about_the_tenants_of_others() {
     cluster.wait(10_000);
     let has_work = |number: &usize| {
         let homes = cluster.nodes[*number].accepting().unwrap();
-        let entries = homes.entries().into_iter();
+        let entries = homes.internals().entries().into_iter();
         homes
-            .state
-            .voter
+            .internals()
             .view()
             .roster
             .as_ref()
@@ -278,7 +306,7 @@ fn generator_without_a_seat_gets_no_requests_about_the_tenants_of_others() {
             .voters
             .contains_key(&format!("node-{number}"))
             || entries
-                .map(|(_, entry)| entry.lock().machine.copy_bytes())
+                .map(|(_, entry)| entry.read(|it| it.machine.copy_bytes()))
                 .sum::<usize>()
                 > 0
     };
@@ -386,7 +414,7 @@ fn deletion_without_a_quorum_is_refused_and_ends_the_series_later() {
         assert_eq!(cluster.homes_of_small_tenant(), [1]);
         let delete = |cluster: &Cluster, number: usize| {
             let homes = cluster.nodes[number].accepting().unwrap().clone();
-            let deletion = Generator::with_homes(homes).begin_deletion(&cluster.tenants[0]);
+            let deletion = homes.generator().begin_deletion(&cluster.tenants[0]);
             deletion.unwrap().end_series(Duration::ZERO)
         };
 

@@ -144,7 +144,10 @@ impl Cluster {
         let mut holders = self.started();
         holders.retain(|number| {
             let homes = self.nodes[*number].accepting().unwrap();
-            homes.with_entry(&self.tenants[0], |entry| entry.machine.copy_bytes()) > 0
+            homes
+                .internals()
+                .with_entry(&self.tenants[0], |entry| entry.machine.copy_bytes())
+                > 0
         });
         let [holder] = holders[..] else {
             panic!("the copy is on {holders:?}");

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use generator::{HomeMetrics, limits};
 use model::{Push, TenantId, next_collection_ms};
 use placement::{MemberState, Shard, ShardSettings};
 use prost::Message as _;
@@ -19,8 +20,6 @@ use super::network::{InFlight, Traffic};
 use super::node::{COLLECTION_INTERVAL_MS, DEAD_MS, Node};
 use super::scraper::Scraper;
 use super::topic::Topic;
-use crate::homes::HomeMetrics;
-use crate::tenant_settings::limits;
 
 const STEP_MS: u64 = 25;
 /// The interval of gossip, ticks and pushes. Each tenant sends one span in it.
@@ -312,9 +311,9 @@ impl Cluster {
         // After a freeze, a collection can run before the first tick.
         for tenant in self.tenants.iter().filter(|_| process.closed_ms.is_none()) {
             let has_event_time = homes
-                .tenants
+                .tenants()
                 .get(tenant)
-                .is_some_and(|instance| instance.stream_clock().is_on());
+                .is_some_and(|instance| instance.has_event_time());
             if !has_event_time
                 && next_collection_ms(tenant, interval, wall_ms - TICK_MS as i64) <= wall_ms
             {
@@ -322,14 +321,14 @@ impl Cluster {
             }
         }
         if process.closed_ms.is_none() {
-            crate::Generator::with_homes(homes.clone()).advance_stream_clocks(now);
+            homes.generator().advance_stream_clocks(now);
         }
         let heartbeats = process.voter.tick(&observation, now);
         if (now_ms / TICK_MS).is_multiple_of(1 + node.disk_ms / TICK_MS) {
             process.voter.flush();
         }
         homes.tick(&mut Default::default(), process.placement.clone(), now);
-        homes.state.entries.check(process.voter.time(now));
+        homes.internals().check_entries(now).unwrap();
         match (
             process.leaving_ms.map(|at| now_ms - at),
             process.closed_ms.map(|at| now_ms - at),
@@ -385,7 +384,7 @@ impl Cluster {
         }
         for tenant in &self.tenants {
             let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
-            let instances = processes.filter_map(|it| it.homes.as_ref()?.tenants.get(tenant));
+            let instances = processes.filter_map(|it| it.homes.as_ref()?.tenants().get(tenant));
             if instances.filter(|it| it.is_home()).count() > 1 {
                 let names = self.destination.series_of(tenant).map(|it| it.0.to_owned());
                 let entry = self.names_before_a_split.entry(tenant.clone());
@@ -418,7 +417,7 @@ impl Cluster {
             let number = if uses_all { self.pick(&order) } else { first };
             let push = self.next_span(&tenant);
             let repeats = !uses_all && self.repeats && self.random(0..10) == 0;
-            let tenants = &self.nodes[number].accepting().unwrap().tenants;
+            let tenants = self.nodes[number].accepting().unwrap().tenants();
             tenants.push(&push).unwrap().unwrap();
             let instance = tenants.get(&tenant).unwrap();
             if self.options.bug == Some(Bug::HelperAppliesTheLimit) {

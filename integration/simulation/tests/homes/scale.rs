@@ -2,14 +2,14 @@
 //!
 //! `SPANMILL_SIMULATION_SIZES=30:10000,300:100000` selects the numbers of generators and tenants.
 
-// Long file: the tests read the private state of this simulated cluster.
-
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use generator::simulation_access::{Homes, LARGE_BYTES, MAX_MOVES};
+use generator::{Dependencies, HomeMetrics, Observation, Voter};
 use homes::limits::RETURN_TIME;
-use homes::{Failure, Heartbeat, Identity, Ticket};
+use homes::{Failure, Heartbeat, Identity};
 use model::{Clock, ClusterSeed, TenantId, next_collection_ms};
 use overrides::{Processor, Processors, TenantConfig};
 use placement::tokens::TOKENS;
@@ -20,12 +20,9 @@ use proto::cluster::{HomeAnswers, HomeOutcome, HomeRequest, HomeRequests};
 use tempfile::TempDir;
 
 use super::cluster::{TICK_MS, request};
+use super::dependencies;
 use super::destination::{Destination, Spool};
-use crate::Dependencies;
-use crate::homes::move_permits::MAX_MOVES;
-use crate::homes::{HomeMetrics, Homes, Observation, Voter};
-use crate::state::pieces::LARGE_BYTES;
-use crate::tenants::instance::tests::dependencies;
+use super::network::take_calls;
 
 /// The sizes of `make test`. With fewer tenants, the hashes of a few would decide.
 const SIZES: &str = "12:360,36:360";
@@ -105,7 +102,7 @@ impl Cluster {
         for tenant in &cluster.tenants {
             let homes = &cluster.generator(cluster.order(tenant)[0]).homes;
             let push = request(tenant.clone(), "name", now_ms, now_ms);
-            homes.tenants.push(&push).unwrap().unwrap();
+            homes.tenants().push(&push).unwrap().unwrap();
         }
         cluster.changed = cluster.ticks;
         cluster.run(10);
@@ -147,7 +144,7 @@ impl Cluster {
             HomeMetrics::default(),
             Box::new(spool.clone()),
         );
-        crate::persistence::restore(&homes.tenants, Some(&homes)).remove();
+        homes.generator().restore().remove();
         self.generators[number] = Some(Generator {
             homes,
             member,
@@ -202,7 +199,7 @@ impl Cluster {
 
     /// Returns whether each generator has a seat.
     fn seats(&self) -> Vec<bool> {
-        let view = self.generator(0).homes.state.voter.view();
+        let view = self.generator(0).homes.internals().view();
         let voters = &view.roster.as_ref().unwrap().current.voters;
         let generators = self.generators.iter().flatten();
         let seats = generators.map(|it| voters.contains_key(&*it.member.id));
@@ -240,7 +237,7 @@ impl Cluster {
             return;
         };
         let (homes, due) = (generator.homes.clone(), generator.due(self.ticks));
-        let heartbeats = homes.state.voter.tick(&self.observation, now);
+        let heartbeats = homes.internals().voter().tick(&self.observation, now);
         self.send_heartbeats(number, heartbeats);
         // Visits of tenants that rest send nothing, and would take a third of the time.
         if self.ticks <= self.changed + 10 || self.ticks.is_multiple_of(10) {
@@ -258,7 +255,10 @@ impl Cluster {
     }
 
     fn send_heartbeats(&mut self, from: usize, heartbeats: Vec<(Member, Heartbeat)>) {
-        let (voter, now) = (self.generator(from).homes.state.voter.clone(), self.now());
+        let (voter, now) = (
+            self.generator(from).homes.internals().voter().clone(),
+            self.now(),
+        );
         let size = |heartbeat: &Heartbeat| serde_json::to_vec(heartbeat).unwrap().len();
         for (member, heartbeat) in heartbeats {
             // Encoding the lists of a cluster that starts would take most of the time.
@@ -268,7 +268,7 @@ impl Cluster {
                 is_counted.then(|| size(&heartbeat)),
             );
             let receiver = self.generators[to].as_ref();
-            let answer = receiver.map(|it| it.homes.state.voter.answer(heartbeat, now));
+            let answer = receiver.map(|it| it.homes.internals().voter().answer(heartbeat, now));
             if let Some(sent) = sent {
                 self.count(from, to, sent + answer.as_ref().map_or(0, size), None);
             }
@@ -282,7 +282,7 @@ impl Cluster {
         let (mut callers, now) = (VecDeque::from([first]), self.now());
         while let Some(from) = callers.pop_front() {
             let homes = self.generator(from).homes.clone();
-            for call in homes.take_calls(now) {
+            for call in take_calls(&homes, now) {
                 let to = call.to.token_seed as usize;
                 let receiver = self.generators[to].as_ref();
                 let message = bytes::Bytes::from(call.message.concat());
@@ -351,10 +351,10 @@ impl Cluster {
 impl Generator {
     /// Returns the tenants to collect in a tick.
     fn due(&mut self, tick: u64) -> Vec<TenantId> {
-        let ((by_tick, seen), changes) = (&mut self.schedule, self.homes.tenants.changes());
+        let ((by_tick, seen), changes) = (&mut self.schedule, self.homes.tenants().changes());
         if seen.replace(changes) != Some(changes) {
             *by_tick = vec![Vec::new(); TICKS as usize];
-            for (tenant, _) in self.homes.tenants.all() {
+            for (tenant, _) in self.homes.tenants().all() {
                 let tick = next_collection_ms(&tenant, INTERVAL, 0).unsigned_abs() / TICK_MS;
                 by_tick[(tick % TICKS) as usize].push(tenant);
             }
@@ -391,7 +391,7 @@ fn measure(generators: usize, tenants: usize) -> [Measurement; 3] {
         );
         let own = orders.iter().filter(|order| order.contains(&number));
         assert_eq!(
-            generator.homes.entries().len(),
+            generator.homes.internals().entries().len(),
             own.count(),
             "ticks visit only homes and copies"
         );
@@ -483,7 +483,7 @@ fn grow_to_twelve(unfit: &[usize]) {
     }
     cluster.gossip();
     let is_home = |cluster: &Cluster, number, tenant: &TenantId| {
-        let instance = cluster.generator(number).homes.tenants.get(tenant);
+        let instance = cluster.generator(number).homes.tenants().get(tenant);
         instance.is_some_and(|it| it.is_home())
     };
     let homes = |cluster: &Cluster| {
@@ -519,7 +519,7 @@ fn copy_of_an_unchanged_label_set_takes_few_bytes() {
     for number in 1..=2_000_u64 {
         let name = xxhash_rust::xxh3::xxh3_128(&number.to_le_bytes()).to_string();
         let push = request(tenant.clone(), &name, number, now_ms);
-        home.tenants.push(&push).unwrap().unwrap();
+        home.tenants().push(&push).unwrap().unwrap();
     }
     let each = (bytes_of_an_interval(&mut cluster) - before) / 2_000.0;
     assert_eq!(cluster.destination.spans(), 2_001);
@@ -533,28 +533,30 @@ fn locked_tenant_keeps_its_home_and_blocks_neither_calls_nor_a_stop() {
     let (tenant, now) = (&cluster.tenants[0], cluster.now());
     let outcomes = cluster.order(tenant).map(|number| {
         let homes = &cluster.generator(number).homes;
-        let entry = homes.entry(tenant);
-        let _long_step = entry.lock();
-        assert_eq!(homes.tenants_to_hand_over(now), 1);
-        assert!(homes.successor_of(tenant, now).is_none());
+        // The lock stands for a long step.
+        homes.internals().with_entry(tenant, |_| {
+            assert_eq!(homes.tenants_to_hand_over(now), 1);
+            assert!(homes.successor_of(tenant, now).is_none());
 
-        let probe = HomeRequest {
-            tenant: tenant.to_string(),
-            kind: Some(Kind::Probe(true)),
-            ..HomeRequest::default()
-        };
-        let outbox = &homes.state.outbox;
-        outbox.add("gone", tenant, probe.clone(), Ticket::None, 0);
-        assert_eq!(homes.drain_outbox(now).1.len(), 1);
+            let probe = HomeRequest {
+                tenant: tenant.to_string(),
+                kind: Some(Kind::Probe(true)),
+                ..HomeRequest::default()
+            };
+            homes
+                .internals()
+                .queue_request("gone", tenant, probe.clone());
+            assert_eq!(homes.drain_outbox(now).1.len(), 1);
 
-        let call = HomeRequests {
-            sender: "other".to_owned(),
-            receiver: homes.state.voter.view().id.clone(),
-            requests: vec![probe],
-        };
-        let pieces = homes.answer(call.encode_to_vec().into(), now).unwrap();
-        let response = HomeAnswers::decode(bytes::Bytes::from(pieces.concat())).unwrap();
-        response.answers[0].outcome()
+            let call = HomeRequests {
+                sender: "other".to_owned(),
+                receiver: homes.internals().view().id.clone(),
+                requests: vec![probe],
+            };
+            let pieces = homes.answer(call.encode_to_vec().into(), now).unwrap();
+            let response = HomeAnswers::decode(bytes::Bytes::from(pieces.concat())).unwrap();
+            response.answers[0].outcome()
+        })
     });
     assert_eq!(outcomes, [HomeOutcome::Occupied, HomeOutcome::Unavailable]);
 }
@@ -574,23 +576,28 @@ fn large_tenant_is_last_at_a_stop_and_its_copy_gets_time() {
         let hash = |part| xxhash_rust::xxh3::xxh3_128_with_seed(&number.to_le_bytes(), part);
         let name: String = (0..30).map(|part| hash(part).to_string()).collect();
         let push = request(tenant.clone(), &name, number, now_ms);
-        home.tenants.push(&push).unwrap().unwrap();
+        home.tenants().push(&push).unwrap().unwrap();
     }
     cluster.run(TICKS + 30);
-    assert_eq!(home.tenants.largest_last().pop().unwrap().0, tenant);
-    assert!(holder.with_entry(&tenant, |entry| entry.series.state_bytes) >= LARGE_BYTES);
+    assert_eq!(home.tenants().largest_last().pop().unwrap(), tenant);
+    assert!(
+        holder
+            .internals()
+            .with_entry(&tenant, |entry| entry.state_bytes)
+            >= LARGE_BYTES
+    );
 
     // The collection takes a minute, and then the copy fails at once.
     home.collect(&tenant, cluster.now());
     for after_ms in [60_000, 60_200] {
         let now = cluster.now() + Duration::from_millis(after_ms);
-        home.with_tenant(&tenant, now, |step| step.tick());
-        let call = home
-            .take_calls(now)
+        home.internals()
+            .with_tenant(&tenant, now, |step| step.tick());
+        let call = take_calls(&home, now)
             .into_iter()
             .find(|it| it.is_large)
             .unwrap();
-        assert_eq!(*call.to.id, *holder.state.voter.view().id);
+        assert_eq!(*call.to.id, *holder.internals().view().id);
         home.finish(call, Ok(bytes::Bytes::new()), now);
     }
 }

@@ -13,7 +13,6 @@ use tempfile::TempDir;
 use super::cluster::{Cluster, Options, TICK_MS};
 use super::node::{COLLECTION_INTERVAL_MS, Node};
 use super::seeds;
-use crate::Generator;
 
 /// The spans of both tenants in an interval, and in the second that a helper adds.
 const INTERVAL_SPANS: u64 = 2 * (COLLECTION_INTERVAL_MS + 1_000) / TICK_MS;
@@ -135,15 +134,11 @@ impl Outage {
             .enable_time()
             .build()
             .unwrap();
-        let reported: u64 = cluster
-            .nodes
-            .iter()
-            .map(|it| it.metrics.spans_lost.get())
-            .sum();
+        let reported: u64 = cluster.nodes.iter().map(|it| it.counts().spans_lost).sum();
         cluster.may_lose += reported * u64::from(self.may_doubt);
         let mut billed = 0;
         for homes in cluster.nodes.iter().filter_map(Node::accepting) {
-            let store = homes.tenants.dependencies.usage.as_ref().unwrap();
+            let store = homes.generator().dependencies().usage.clone().unwrap();
             runtime.block_on(store.write()).unwrap();
             let report = runtime
                 .block_on(store.of_month(store.this_month()))
@@ -252,7 +247,7 @@ fn disk_that_rejects_writes_stops_no_samples_and_leaves_no_outdated_file() {
         outage.cluster.heal(&outage.all);
         outage.cluster.wait(10_000);
         let homes = outage.cluster.nodes[1].accepting().unwrap();
-        assert!(homes.tenants.dependencies.metrics.save_failures.get() > 0);
+        assert!(homes.tenants().save_failures() > 0);
         outage.crash(&[1]);
         assert_eq!(outage.end(), [""; 0], "seed {seed}");
     }
@@ -268,7 +263,7 @@ fn failed_write_keeps_the_earlier_counts_of_an_outage_on_disk() {
     }
     outage.cluster.wait(3 * COLLECTION_INTERVAL_MS);
     let homes = outage.cluster.nodes[1].accepting().unwrap();
-    assert!(homes.tenants.dependencies.metrics.save_failures.get() > 0);
+    assert!(homes.tenants().save_failures() > 0);
     assert_eq!(outage.spill_files(&outage.minority), files);
 }
 
@@ -307,8 +302,12 @@ fn deleted_tenant_does_not_return_from_its_spill_file() {
             cluster.nodes[1].accepting().unwrap().clone(),
             cluster.tenants[1].clone(),
         );
-        assert!(homes.with_entry(&tenant, |entry| entry.spill.has_file()));
-        let deletion = Generator::with_homes(homes).begin_deletion(&tenant);
+        assert!(
+            homes
+                .internals()
+                .with_entry(&tenant, |entry| entry.has_spill_file)
+        );
+        let deletion = homes.generator().begin_deletion(&tenant);
         // A home without a quorum refuses, and must keep its counts.
         let is_deleted = deletion.unwrap().end_series(Duration::ZERO).is_ok();
         deletions += u64::from(is_deleted);

@@ -3,14 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use generator::simulation_access::{HeldSamples, Outlet, copy_samples};
 use model::{
     Exemplar, HistogramSample, LabelSet, Metadata, MetricType, Point, SampleSink, Series, TenantId,
 };
 use parking_lot::Mutex;
-
-use crate::collection::HeldSamples;
-use crate::tenants::instance::Instance;
-use crate::tenants::outlet::Outlet;
 
 /// A total that a query computes, independent of the names and labels of the series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -273,21 +270,19 @@ impl Samples {
 }
 
 impl Outlet for Recorder {
-    fn append(&self, tenant: &TenantId, instance: &Instance, samples: &HeldSamples) {
+    fn append(&self, tenant: &TenantId, samples: &HeldSamples, last_sample_ms: i64) {
         let destination = &mut *self.destination.lock();
         let key = (self.node, tenant.clone());
-        destination
-            .newest_ms
-            .insert(key, instance.collector.last_sample().ms());
+        destination.newest_ms.insert(key, last_sample_ms);
         if destination.is_down {
-            let (copy, _) = HeldSamples::decode(&samples.encode()).unwrap();
+            let copy = copy_samples(samples).unwrap();
             destination.spooled.push((self.node, tenant.clone(), copy));
         } else {
             samples.replay(&mut destination.sink(tenant, &samples.external_labels));
         }
     }
 
-    fn is_delivered(&self, tenant: &TenantId, _: &Instance) -> bool {
+    fn is_delivered(&self, tenant: &TenantId) -> bool {
         let destination = self.destination.lock();
         !destination
             .spooled
@@ -295,7 +290,7 @@ impl Outlet for Recorder {
             .any(|it| it.0 == self.node && it.1 == *tenant)
     }
 
-    fn newest_ms(&self, tenant: &TenantId, _: &Instance) -> Option<i64> {
+    fn newest_ms(&self, tenant: &TenantId) -> Option<i64> {
         let destination = self.destination.lock();
         destination
             .newest_ms

@@ -3,6 +3,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use generator::Call;
+use generator::simulation_access::Homes;
 use homes::limits::CALL_TIMEOUT;
 use homes::{Failure, Heartbeat};
 use placement::Member;
@@ -14,7 +16,6 @@ use registry::{Limits, Registry, Snapshot, SnapshotHeader};
 use super::Bug;
 use super::cluster::Cluster;
 use super::cpu;
-use crate::homes::{Call, Homes};
 
 /// The kinds of traffic that can fail separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,7 +109,7 @@ impl Cluster {
                 .running()
                 .and_then(|process| process.homes.as_ref());
             for call in homes
-                .map(|homes| homes.take_calls(self.now()))
+                .map(|homes| take_calls(homes, self.now()))
                 .unwrap_or_default()
             {
                 self.send(
@@ -238,7 +239,7 @@ impl Cluster {
         for (answer, is_faked) in response.answers.iter_mut().zip(faked) {
             if is_faked {
                 answer.set_outcome(HomeOutcome::Accepted);
-                answer.memory = homes.state.voter.view().own.memory;
+                answer.memory = homes.internals().view().own.memory;
             }
             self.spoil_answer(answer);
         }
@@ -301,4 +302,13 @@ impl Cluster {
             _ => {}
         }
     }
+}
+
+/// Returns the calls that a generator makes now. Requests without a receiver fail at once.
+pub(super) fn take_calls(homes: &Homes, now: Instant) -> Vec<Call> {
+    let (calls, unsendable) = homes.drain_outbox(now);
+    for requests in unsendable {
+        homes.give_up(requests, now);
+    }
+    calls
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use generator::simulation_access::Homes;
 use model::{Push, TenantId};
 use placement::{Placement, Role, Shard, ShardSettings};
 use server::MemoryBudget;
@@ -16,8 +17,6 @@ use streams::{
 use super::Bug;
 use super::cluster::Cluster;
 use super::node::Process;
-use crate::Generator;
-use crate::homes::Homes;
 
 const PARTITIONS: usize = 2;
 
@@ -155,10 +154,7 @@ impl Cluster {
     }
 
     pub(super) fn count_records(&self, homes: &Homes, request: &Request) -> Response {
-        let (generator, budget) = (
-            Generator::with_homes(homes.clone()),
-            MemoryBudget::unlimited(),
-        );
+        let (generator, budget) = (homes.generator(), MemoryBudget::unlimited());
         let mut response = generator
             .count_records(request.clone(), &budget)
             .now_or_never()

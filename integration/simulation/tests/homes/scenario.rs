@@ -318,7 +318,7 @@ impl Cluster {
     pub(super) fn homes_of_small_tenant(&self) -> Vec<usize> {
         let is_home = |number: &usize| {
             let homes = self.nodes[*number].accepting();
-            let instance = homes.and_then(|homes| homes.tenants.get(&self.tenants[0]));
+            let instance = homes.and_then(|homes| homes.tenants().get(&self.tenants[0]));
             instance.is_some_and(|instance| instance.is_home())
         };
         self.started().into_iter().filter(is_home).collect()
@@ -331,7 +331,7 @@ impl Cluster {
 
     fn check(mut self, scenario: Scenario) -> Outcome {
         let (sent, counted) = (self.sent.values().sum::<u64>(), self.destination.spans());
-        let reported = self.nodes.iter().map(|node| node.metrics.spans_lost.get());
+        let reported = self.nodes.iter().map(|node| node.counts().spans_lost);
         let reported: u64 = reported.sum();
         self.log.push(format!(
             "{sent} spans sent, {counted} counted, {reported} reported as lost"
@@ -373,10 +373,7 @@ impl Cluster {
         {
             violations.push(format!("a tenant has no samples for {gap_ms} ms"));
         }
-        let dropped = self
-            .nodes
-            .iter()
-            .map(|it| it.metrics.dropped_collections.get());
+        let dropped = self.nodes.iter().map(|it| it.counts().dropped_collections);
         let (dropped, late) = (
             dropped.sum::<u64>(),
             self.destination.series_without_a_zero(),
@@ -405,9 +402,9 @@ impl Cluster {
         let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
         let instances = processes
             .flat_map(|it| &it.homes)
-            .flat_map(|it| it.tenants.all());
+            .flat_map(|it| it.tenants().all());
         let homes = instances.filter(|(_, instance)| instance.is_home());
-        homes.map(|(_, home)| home.usage.spans()).sum()
+        homes.map(|(_, home)| home.billed_spans()).sum()
     }
 
     /// Checks that the limit applies to the whole cluster, and takes nothing from the series within it.
