@@ -94,7 +94,6 @@ fn nodes_know_the_number_of_distributors_three_seconds_after_a_change() {
 
 /// Together the reports are longer than the longest message, also when compressed.
 #[test]
-#[ignore = "slow"]
 fn node_joins_fifty_others_with_reports_of_64_tenants_without_ip_fragments() {
     in_virtual_time(async {
         let world = World::new(1);

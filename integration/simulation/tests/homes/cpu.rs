@@ -274,7 +274,6 @@ fn throttled_generator_without_a_quorum_saves_all_its_tenants() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn samples_stop_without_throttling() {
     let mut violations = (0..3).flat_map(|seed| starve(seed, Some(Bug::IgnoresLackOfCpu)));
     assert!(violations.any(|it| it.contains("has no samples")));

@@ -27,6 +27,7 @@ mod scale;
 mod scenario;
 mod scraper;
 mod topic;
+mod verdicts;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -188,7 +189,6 @@ fn each_record_from_kafka_counts_once_whatever_happens() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn backlog_fills_its_gap_after_most_generators_crash() {
     // In the last of these, all readers crash too, and the only state is on a home without a vote.
     for seed in seeds().step_by(20).chain([945_323_397]) {
@@ -360,7 +360,6 @@ fn same_seed_is_the_same_simulation() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn planted_bugs_are_found() {
     // Each search starts at a seed that is likely to show the bug. If the test gets slow, enter the printed seeds.
     for (bug, symptom, first) in [

@@ -253,7 +253,6 @@ fn restart(seed: u64, ignores_limit: bool) -> Result<u64, String> {
 }
 
 #[test]
-#[ignore = "slow"]
 fn no_generator_is_killed_whatever_happens_to_another() {
     let run = |seed| restart(seed, false).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     let rejected: u64 = seeds().step_by(15).map(run).sum();

@@ -136,7 +136,6 @@ fn same_seed_is_the_same_simulation() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn bug_that_denies_applied_pushes_is_found() {
     let found = first_seed_that_finds(Bug::DeniesAppliedPushes);
     assert_reports(&found, "counted");

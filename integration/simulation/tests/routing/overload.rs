@@ -58,13 +58,11 @@ fn each_span_counts_once_whatever_happens_to_starved_generators() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn each_span_counts_once_and_generators_stay_productive_whatever_happens_in_a_spike() {
     check_seeds(Trouble::Spike, 100);
 }
 
 #[test]
-#[ignore = "slow"]
 fn bug_that_shares_no_records_between_distributors_is_found() {
     for trouble in [Trouble::Starved, Trouble::Spike] {
         let mut found = (0..10).flat_map(|seed| run(seed, trouble, Some(Bug::SharesNoRecords)).1);

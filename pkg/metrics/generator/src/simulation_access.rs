@@ -11,11 +11,14 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, TryRecvError};
 use std::time::{Duration, Instant};
 
+use api::problems::Verdict;
+use diagnostics::ActivityReport;
 use model::{Clock, ClusterSeed, Push, PushError, PushOutcome, TenantId};
 use overrides::TenantConfig;
 use proto::cluster::SavedHome;
-use registry::{Registry, RestoreError};
+use registry::{Registry, RestoreError, TableId};
 
+use crate::collection::CollectionKind;
 pub use crate::collection::HeldSamples;
 use crate::dependencies::Dependencies;
 use crate::generator::scrape::{self, ScrapeTarget, ScrapedSeries, Scraper};
@@ -24,6 +27,7 @@ pub use crate::homes::internals::{EntryHandle, EntryView, HomeCounts, Internals,
 use crate::homes::{HomeMetrics, Voter};
 use crate::state::directory::{StateDir, StateFile};
 use crate::state::pieces;
+use crate::tenant_settings::limits;
 use crate::tenants::round::SafeState;
 use crate::tenants::{self, Closed, instance, outlet};
 
@@ -204,6 +208,64 @@ impl<'a> Tenants<'a> {
 }
 
 impl Instance {
+    /// Creates an instance that belongs to no generator.
+    pub fn new(tenant: &TenantId, dependencies: &Dependencies) -> Self {
+        let registry = Registry::new(limits(&dependencies.overrides.for_tenant(tenant)), 1);
+        let instance = instance::Instance::new(tenant, dependencies, None, registry);
+        Self(Arc::new(instance))
+    }
+
+    /// Applies a push.
+    ///
+    /// # Errors
+    ///
+    /// As [`Generator::apply_push`].
+    pub fn push(&self, push: &Push) -> Result<PushOutcome, PushError> {
+        self.0.push(push)
+    }
+
+    /// Counts the spans that have waited in vain for their counterpart.
+    pub fn expire_waiting_spans(&self) {
+        self.0.waiting_spans().expire();
+    }
+
+    /// Runs a periodic collection, and drops its samples.
+    pub fn collect(&self) {
+        self.0.collect(CollectionKind::Periodic);
+    }
+
+    /// Continues the state of another instance, which gives it up if the change `is_planned`.
+    ///
+    /// # Errors
+    ///
+    /// If the state cannot be restored.
+    pub fn take_over(&self, former: &Self, is_planned: bool) -> Result<(), RestoreError> {
+        let state = if is_planned {
+            former.0.role().become_helper().0
+        } else {
+            former.0.role().state()
+        };
+        let role = self.0.role();
+        role.become_helper();
+        role.become_home(Some((role.restore(&state)?, &state)), 0, i64::MAX);
+        Ok(())
+    }
+
+    /// Returns the activity of all environments, as a page would read it.
+    pub fn activity(&self, detail: Option<&str>) -> ActivityReport {
+        self.0.activity_in(None, detail)
+    }
+
+    /// Returns the last verdict, without renewing it.
+    pub fn last_verdict(&self) -> Verdict {
+        self.0.activity.last_verdict()
+    }
+
+    /// Returns the table of the gauge of problems.
+    pub fn problems_table(&self) -> Option<TableId> {
+        self.0.aggregator().tables.problems.clone()
+    }
+
     /// Returns whether it has the tenant's series.
     pub fn is_home(&self) -> bool {
         self.0.is_home()

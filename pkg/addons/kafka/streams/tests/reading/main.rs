@@ -4,7 +4,6 @@
 mod faults;
 mod many_tenants;
 mod room;
-mod trouble;
 mod world;
 
 use fixtures::Format;

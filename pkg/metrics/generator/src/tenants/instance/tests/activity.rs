@@ -3,8 +3,6 @@
 mod environments;
 mod outside_caller;
 mod requests;
-mod shop;
-mod verdicts;
 
 use api::services::NodeKind;
 use diagnostics::{ActivityMemory, ActivityReport, ServiceActivity};
@@ -454,4 +452,31 @@ fn services_have_their_namespaces_with_default_settings() {
         let report = tenant.instance.activity(None);
         assert_eq!(service(&report, name).namespace, want, "{name}");
     }
+}
+
+#[test]
+fn saved_activity_keeps_its_format_and_damage_is_rejected() {
+    let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "activity");
+    // The fixture is read and written again, so that it does not depend on the rule.
+    let saved = format.kept().unwrap().remove(0).1;
+    let processors = [
+        Processor::SpanMetrics,
+        Processor::ServiceGraphs,
+        Processor::Problems,
+    ];
+    let config = TenantConfig {
+        processors: processors.into(),
+        ..TenantConfig::default()
+    };
+    let instance = Tenant::with_config(ActivityMemory::default(), config).instance;
+    let (activity, aggregator) = (&instance.activity, instance.aggregator());
+    let read = |bytes: &[u8]| activity.read(bytes, aggregator.series(), 1);
+    assert!((0..saved.len()).all(|length| read(&saved[..length]).is_err()));
+    read(&saved).unwrap();
+    let verdict = activity.last_verdict();
+    let problems = verdict.problems.iter();
+    let problems = Vec::from_iter(problems.map(|it| (&*it.service, it.kind.name())));
+    assert_eq!(problems, [("postgresql/products", "slow")]);
+    assert_eq!(verdict.ended[0].service, "checkout");
+    format.check(1, &activity.export()).unwrap();
 }

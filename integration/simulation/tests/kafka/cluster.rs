@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::TenantId;
-use spanmill_streams::{
+use streams::{
     COORDINATOR, Claim, Cursor, EventClock, Generators, Log, Now, Origin, Peer, Position,
     Positions, Reader, Record, Repetition, Reports, Request, Response, Sharing, Unopened,
 };

@@ -366,7 +366,6 @@ const INCIDENTS: &[(&str, &str, [u32; 2], Change)] = &[
 ];
 
 #[test]
-#[ignore = "slow"]
 fn incident_gives_one_alert_that_lasts() {
     let mut wrong = Vec::new();
     for (name, origin, minutes, change) in INCIDENTS {

@@ -101,7 +101,6 @@ fn routine(w: &mut World, t: u32) {
 }
 
 #[test]
-#[ignore = "slow"]
 fn healthy_week_wakes_nobody() {
     // One seed takes as long as all other tests together.
     for seed in crate::seeds().step_by(2) {

@@ -1,5 +1,6 @@
 //! A seeded simulation of trouble on Kafka's side: outages of brokers, readers that are cut off, replaced logs, and
 //! wrong clocks. Readers, their sharing and starts, positions, watermarks and clocks are real.
+#![cfg(test)]
 
 mod cluster;
 mod kafka;

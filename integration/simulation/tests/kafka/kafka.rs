@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use spanmill_streams::{Commit, Log, Position};
+use streams::{Commit, Log, Position};
 
 pub(super) const TOPIC: &str = "spans";
 pub(super) const PARTITIONS: usize = 6;

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use api::problems::Verdict;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use spanmill_verdict::{Connection, Counts, Detector, Period, Source, Timing};
+use verdict::{Connection, Counts, Detector, Period, Source, Timing};
 
 pub(crate) const MINUTE: u32 = 60;
 pub(crate) const HOUR: u32 = 3_600;
@@ -16,7 +16,7 @@ pub(crate) const DAY: u32 = 86_400;
 const STEP: u32 = 15;
 /// `for` and `keep_firing_for` of the shipped alert, in seconds.
 static ALERT: LazyLock<(u32, u32)> = LazyLock::new(|| {
-    let rule = include_str!("../../../../../../operations/prometheus/problems.yaml");
+    let rule = include_str!("../../../../operations/prometheus/problems.yaml");
     let seconds = |key| {
         let value = rule.lines().find_map(|line| line.trim().strip_prefix(key));
         let minutes = value.unwrap().strip_suffix('m').unwrap();

@@ -7,7 +7,7 @@
 )]
 
 use model::{Exemplar, HistogramSample, LabelSet, Point, SampleSink, Series};
-use spanmill_registry::{
+use registry::{
     Collection, Consumer, KeyHasher, Limits, MAX_METRICS, Metric, MetricKind, Registry, Schema,
     Update,
 };
@@ -52,7 +52,6 @@ fn resident_bytes() -> u64 {
 }
 
 #[test]
-#[ignore = "slow"]
 fn twenty_million_names_against_a_limit_of_ten_thousand_series() {
     let metric = |name: &str, kind| Metric {
         name: name.to_owned(),

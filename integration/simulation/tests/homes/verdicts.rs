@@ -1,14 +1,17 @@
 //! The verdict in staged situations. `SPANMILL_VERDICT_SEEDS` sets the number of seeds for each.
 
+mod shop;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::problems::State;
+use generator::simulation_access::Instance;
+use overrides::{Processor, TenantConfig};
 use registry::Baseline;
 
-use super::shop::Fault::{self, *};
-use super::shop::{BANK, CACHE, DATABASE, Shop};
-use super::*;
+use self::shop::Fault::{self, *};
+use self::shop::{BANK, CACHE, DATABASE, NOW, SECOND, Shop};
 
 /// A name, the faults, and the service and kind of each problem.
 type Situation = (
@@ -55,14 +58,11 @@ fn problems(shop: &Shop) -> Named {
 
 /// Returns the series of `traces_problem`.
 fn gauge(shop: &Shop) -> Named {
-    let (source, mut series) = (shop.instance.aggregator(), Named::new());
-    let (table, now_ms) = (
-        source.tables.problems.as_ref().unwrap(),
-        shop.instance.clock.unix_millis(),
-    );
-    source
-        .registry
-        .increases(table, &Baseline::default(), now_ms, |row| {
+    let (table, mut series) = (shop.instance.problems_table().unwrap(), Named::new());
+    let now_ms = shop.instance.clock().unix_millis();
+    shop.instance
+        .registry()
+        .increases(&table, &Baseline::default(), now_ms, |row| {
             assert_eq!(row.count(0), 1.0);
             let label = |name| row.labels.get(name).unwrap_or_default().to_owned();
             series.insert((label("service"), label("kind")));
@@ -375,22 +375,15 @@ fn affected_services_are_the_callers_without_the_user() {
 #[test]
 fn verdict_and_charts_survive_a_move_a_takeover_and_a_restart() {
     let charts = |shop: &Shop| {
-        service(&shop.instance.activity(None), "catalog")
-            .minutes
-            .clone()
+        let mut services = shop.instance.activity(None).services.into_iter();
+        services.find(|it| it.name == "catalog").unwrap().minutes
     };
     for way in ["move", "takeover"] {
         let mut shop = shop_with(SLOW.1, |_| {});
         let before = (charts(&shop), shop.verdict());
-        let former = std::mem::replace(&mut shop.instance, instance(&shop.dependencies));
-        let state = if way == "move" {
-            former.role().become_helper().0
-        } else {
-            former.role().state()
-        };
-        let role = shop.instance.role();
-        role.become_helper();
-        role.become_home(Some((role.restore(&state).unwrap(), &state)), 0, i64::MAX);
+        let next = Instance::new(&shop.tenant, &shop.dependencies);
+        let former = std::mem::replace(&mut shop.instance, next);
+        shop.instance.take_over(&former, way == "move").unwrap();
         assert_eq!((charts(&shop), shop.verdict()), before, "{way}");
         shop.run(300);
         assert_eq!(
@@ -400,22 +393,4 @@ fn verdict_and_charts_survive_a_move_a_takeover_and_a_restart() {
         );
         assert_eq!(gauge(&shop), named([(DATABASE, "slow")]), "{way}");
     }
-}
-
-#[test]
-fn saved_activity_keeps_its_format_and_damage_is_rejected() {
-    let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "activity");
-    // The fixture is read and written again, so that it does not depend on the rule.
-    let saved = format.kept().unwrap().remove(0).1;
-    let shop = Shop::new(0, |_| {});
-    let read = |bytes: &[u8]| {
-        shop.instance
-            .activity
-            .read(bytes, shop.instance.aggregator().series(), 1)
-    };
-    assert!((0..saved.len()).all(|length| read(&saved[..length]).is_err()));
-    read(&saved).unwrap();
-    assert_eq!(problems(&shop), named([(DATABASE, "slow")]));
-    assert_eq!(shop.verdict().ended[0].service, "checkout");
-    format.check(1, &shop.instance.activity.export()).unwrap();
 }

@@ -3,15 +3,29 @@
 use std::collections::BTreeMap;
 
 use api::problems::Verdict;
+use generator::Dependencies;
+use generator::simulation_access::Instance;
+use model::{Clock, Push, TenantId};
+use overrides::{Processor, TenantConfig};
+use prost::Message as _;
+use proto::otlp::collector::ExportTraceServiceRequest;
+use proto::otlp::common::{AnyValue, KeyValue, any_value::Value};
+use proto::otlp::resource::Resource;
+use proto::otlp::trace::{ResourceSpans, ScopeSpans, Span, Status};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::*;
+use crate::dependencies;
+
+pub(super) const SECOND: u64 = 1_000_000_000;
+pub(super) const NOW: u64 = 1_700_000_000 * SECOND;
 
 pub(super) const DATABASE: &str = "postgresql/products";
 pub(super) const CACHE: &str = "redis/carts";
 pub(super) const BANK: &str = "api.bank.example";
 
+const SERVER: i32 = 2;
+const CLIENT: i32 = 3;
 const PRODUCER: i32 = 4;
 const CONSUMER: i32 = 5;
 const TIMEOUT_SECONDS: f64 = 5.0;
@@ -63,6 +77,7 @@ pub(super) enum Fault {
 }
 
 pub(super) struct Shop {
+    pub(super) tenant: TenantId,
     pub(super) instance: Instance,
     pub(super) dependencies: Dependencies,
     pub(super) faults: Vec<Fault>,
@@ -91,8 +106,10 @@ impl Shop {
         };
         configure(&mut config);
         let dependencies = dependencies(config, &Clock::manual(NOW));
+        let tenant = TenantId::parse("acme").unwrap();
         Self {
-            instance: instance(&dependencies),
+            instance: Instance::new(&tenant, &dependencies),
+            tenant,
             dependencies,
             faults: Vec::new(),
             second: 0,
@@ -105,19 +122,19 @@ impl Shop {
 
     /// Returns the last verdict, without renewing it as a view does.
     pub(super) fn verdict(&self) -> Verdict {
-        self.instance.activity.last_verdict()
+        self.instance.last_verdict()
     }
 
     pub(super) fn run(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.visit_for_a_second();
             self.second += 1;
-            self.instance.clock.set(NOW + self.second * SECOND);
+            self.instance.clock().set(NOW + self.second * SECOND);
             let later = self.exports.split_off(&(self.second + 1, ""));
             for ((_, service), spans) in std::mem::replace(&mut self.exports, later) {
-                self.instance.push(&push_of([(service, spans)])).unwrap();
+                self.instance.push(&self.push_of(service, spans)).unwrap();
             }
-            self.instance.waiting_spans().expire();
+            self.instance.expire_waiting_spans();
             let interval = self
                 .instance
                 .config()
@@ -125,12 +142,32 @@ impl Shop {
                 .collection_interval
                 .as_secs();
             if (self.second + 4 * self.seed).is_multiple_of(interval) {
-                self.instance.collect(CollectionKind::Periodic);
+                self.instance.collect();
             }
             // With odd seeds, a page is open.
             if self.seed % 2 == 1 && self.second.is_multiple_of(5) {
                 self.instance.activity(None);
             }
+        }
+    }
+
+    fn push_of(&self, service: &str, spans: Vec<Span>) -> Push {
+        let resource_spans = vec![ResourceSpans {
+            resource: Some(Resource {
+                attributes: key_values(&[("service.name", service)]),
+                ..Resource::default()
+            }),
+            scope_spans: vec![ScopeSpans {
+                spans,
+                ..ScopeSpans::default()
+            }],
+            ..ResourceSpans::default()
+        }];
+        let request = ExportTraceServiceRequest { resource_spans };
+        Push {
+            tenant: self.tenant.clone(),
+            request: request.encode_to_vec().into(),
+            skip_metrics: false,
         }
     }
 
@@ -310,4 +347,15 @@ impl Shop {
         }
         (end, failed)
     }
+}
+
+fn key_values(pairs: &[(&str, &str)]) -> Vec<KeyValue> {
+    let key_value = |(key, value): &(&str, &str)| KeyValue {
+        key: (*key).to_owned(),
+        value: Some(AnyValue {
+            value: Some(Value::StringValue((*value).to_owned())),
+        }),
+        ..KeyValue::default()
+    };
+    pairs.iter().map(key_value).collect()
 }
