@@ -42,7 +42,7 @@ class Repository(unittest.TestCase):
 
     def test_releases_go_by_their_commits_and_have_upgrade_tests(self):
         releases = re.search(r"^RELEASES := (.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)[1].split()
-        tests = ROOT / "integration/tests/cluster"
+        tests = ROOT / "integration/tests/cluster/full_suite"
         # Clusters of 0.1.0 do not mix with this version, so they upgrade after a full stop.
         stopped = re.findall(r"fn stopped_cluster_of_([0-9a-f]{8})_is", (tests / "upgrade/from_0_1.rs").read_text())
         rolling = re.findall(r"fn upgrade_from_([0-9a-f]{8})_and_back", (tests / "upgrade.rs").read_text())

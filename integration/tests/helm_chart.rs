@@ -568,23 +568,6 @@ async fn job_creates_the_keys_only_where_helm_cannot_see_the_cluster() -> anyhow
     Ok(())
 }
 
-/// The scenarios in the script share a control plane, whose start takes long.
-#[tokio::test]
-async fn installations_survive_routine_and_mistakes_in_kubernetes() -> anyhow::Result<()> {
-    for program in [
-        "etcd",
-        "helm",
-        "kube-apiserver",
-        "kube-controller-manager",
-        "kube-scheduler",
-        "kubectl",
-        "prometheus",
-    ] {
-        needs::program(program)?;
-    }
-    python::run_isolated("install_chart.py", &[]).await
-}
-
 /// Returns what Kubernetes would answer to the look-ups of the chart.
 fn kubernetes_api(path: &str, secret: Value) -> Option<Value> {
     let groups: [(&str, &[&str]); 5] = [
@@ -658,4 +641,25 @@ fn testdata(name: &str) -> std::io::Result<String> {
 
 fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../operations/helm")
+}
+
+mod full_suite {
+    use super::*;
+
+    /// The scenarios in the script share a control plane, whose start takes long.
+    #[tokio::test]
+    async fn installations_survive_routine_and_mistakes_in_kubernetes() -> anyhow::Result<()> {
+        for program in [
+            "etcd",
+            "helm",
+            "kube-apiserver",
+            "kube-controller-manager",
+            "kube-scheduler",
+            "kubectl",
+            "prometheus",
+        ] {
+            needs::program(program)?;
+        }
+        python::run_isolated("install_chart.py", &[]).await
+    }
 }

@@ -2,13 +2,12 @@
 
 mod backlog;
 mod cluster;
-mod collector;
 mod errors;
 mod formats;
+mod full_suite;
 mod log_changes;
 mod logins;
 mod memory;
 mod single_reader;
-mod three_brokers;
 mod traffic;
 mod trouble;

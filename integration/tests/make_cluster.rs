@@ -65,32 +65,6 @@ fn override_of_the_readme_changes_one_of_three_tenants_in_prometheus() -> anyhow
     })
 }
 
-#[test]
-fn printed_command_and_pages_work() -> anyhow::Result<()> {
-    for name in ["curl", "prometheus", "chromium"] {
-        needs::program(name)?;
-    }
-    python::program("python")?;
-    Network::run(async |_| {
-        let clone = built_clone()?;
-        let arguments = ["--rate", "200", "--distributors", "1", "--generators", "1"];
-        with_cluster(clone.path(), &arguments, async |printed| {
-            let mut paragraphs = printed.split("\n\n");
-            let paragraph = paragraphs.find(|text| text.contains("overrides set"));
-            let (_, command) = paragraph
-                .and_then(|text| text.split_once('\n'))
-                .context("no command")?;
-            paste(command, Path::new("/")).await?;
-            wait_for_routes_of(&["acme"]).await?;
-            python::browse("browse_cluster.py", &[printed])
-                .await
-                .map(drop)
-        })
-        .await
-        .map(drop)
-    })
-}
-
 /// Creates a directory that has the programs of this build where `make cluster` puts its own.
 fn built_clone() -> anyhow::Result<TempDir> {
     let (clone, program) = (TempDir::new()?, binary("spanmill")?);
@@ -232,4 +206,34 @@ fn check_counts(output: &str, data: &Path) -> anyhow::Result<()> {
         "{accepted} spans accepted, {counted} counted: {output}"
     );
     Ok(())
+}
+
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn printed_command_and_pages_work() -> anyhow::Result<()> {
+        for name in ["curl", "prometheus", "chromium"] {
+            needs::program(name)?;
+        }
+        python::program("python")?;
+        Network::run(async |_| {
+            let clone = built_clone()?;
+            let arguments = ["--rate", "200", "--distributors", "1", "--generators", "1"];
+            with_cluster(clone.path(), &arguments, async |printed| {
+                let mut paragraphs = printed.split("\n\n");
+                let paragraph = paragraphs.find(|text| text.contains("overrides set"));
+                let (_, command) = paragraph
+                    .and_then(|text| text.split_once('\n'))
+                    .context("no command")?;
+                paste(command, Path::new("/")).await?;
+                wait_for_routes_of(&["acme"]).await?;
+                python::browse("browse_cluster.py", &[printed])
+                    .await
+                    .map(drop)
+            })
+            .await
+            .map(drop)
+        })
+    }
 }

@@ -163,64 +163,68 @@ fn gzip(request: &ExportTraceServiceRequest) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// See `docs/internals/threats.md`. The length at the end of a gzip file with several members is only that of
-/// the last one.
-#[tokio::test]
-async fn requests_with_a_false_length_stay_within_the_memory_limit() -> anyhow::Result<()> {
-    const REQUESTS: u64 = 50;
+mod full_suite {
+    use super::*;
 
-    let spanmill = Spanmill::builder()
-        .config(CONFIG)
-        .config("memory_limit: 512MiB")
-        .start()
-        .await?;
-    let url = spanmill.otlp_http();
-    let one_span = |number| Traces::of_service("shop").spans("pay", 1, Duration::ZERO, number);
-    // A resource of 19 MiB without spans.
-    let long = gzip(&Traces::of_service(&"x".repeat(19 << 20)).request());
-    ensure!(long.len() < 30_000, "{} bytes", long.len());
-    let rejected = AtomicU64::new(0);
-    let lie = async |number| {
-        loop {
-            // A new span each time, so that it is never too old.
-            let body = [long.as_slice(), &gzip(&one_span(number).request())].concat();
-            let request = client()
-                .post(&url)
-                .header("x-scope-orgid", "liar")
-                .header("content-type", "application/x-protobuf")
-                .header("content-encoding", "gzip")
-                .body(body);
-            let response = request.send().await?;
-            if response.status() == 200 {
-                return anyhow::Ok(());
+    /// See `docs/internals/threats.md`. The length at the end of a gzip file with several members is only that of
+    /// the last one.
+    #[tokio::test]
+    async fn requests_with_a_false_length_stay_within_the_memory_limit() -> anyhow::Result<()> {
+        const REQUESTS: u64 = 50;
+
+        let spanmill = Spanmill::builder()
+            .config(CONFIG)
+            .config("memory_limit: 512MiB")
+            .start()
+            .await?;
+        let url = spanmill.otlp_http();
+        let one_span = |number| Traces::of_service("shop").spans("pay", 1, Duration::ZERO, number);
+        // A resource of 19 MiB without spans.
+        let long = gzip(&Traces::of_service(&"x".repeat(19 << 20)).request());
+        ensure!(long.len() < 30_000, "{} bytes", long.len());
+        let rejected = AtomicU64::new(0);
+        let lie = async |number| {
+            loop {
+                // A new span each time, so that it is never too old.
+                let body = [long.as_slice(), &gzip(&one_span(number).request())].concat();
+                let request = client()
+                    .post(&url)
+                    .header("x-scope-orgid", "liar")
+                    .header("content-type", "application/x-protobuf")
+                    .header("content-encoding", "gzip")
+                    .body(body);
+                let response = request.send().await?;
+                if response.status() == 200 {
+                    return anyhow::Ok(());
+                }
+                let may_come_again = response.headers().contains_key("retry-after");
+                ensure!(response.status() == 503 && may_come_again, "{response:?}");
+                rejected.fetch_add(1, Ordering::Relaxed);
+                tokio::time::sleep(Duration::from_millis(50 + number)).await;
             }
-            let may_come_again = response.headers().contains_key("retry-after");
-            ensure!(response.status() == 503 && may_come_again, "{response:?}");
-            rejected.fetch_add(1, Ordering::Relaxed);
-            tokio::time::sleep(Duration::from_millis(50 + number)).await;
-        }
-    };
-    let is_over = AtomicBool::new(false);
-    let lies = async {
-        let all = try_join_all((1..=REQUESTS).map(lie)).await;
-        is_over.store(true, Ordering::Relaxed);
-        all
-    };
-    let honest = async {
-        let mut sent = 0;
-        while !is_over.load(Ordering::Relaxed) {
-            sent += 1;
-            let response = post(&url, &one_span(sent).request(), Some("quiet")).await?;
-            response.accepted()?;
-        }
-        anyhow::Ok(sent)
-    };
-    let (_, quiet) = tokio::try_join!(lies, honest)?;
-    let peak = spanmill.peak_resident_bytes()?;
-    ensure!(peak < 256 << 20, "{peak} bytes of memory");
-    let rejected = rejected.into_inner();
-    ensure!(rejected > 0, "nothing was rejected");
-    spanmill
-        .finish(&[("liar", REQUESTS), ("quiet", quiet)])
-        .await
+        };
+        let is_over = AtomicBool::new(false);
+        let lies = async {
+            let all = try_join_all((1..=REQUESTS).map(lie)).await;
+            is_over.store(true, Ordering::Relaxed);
+            all
+        };
+        let honest = async {
+            let mut sent = 0;
+            while !is_over.load(Ordering::Relaxed) {
+                sent += 1;
+                let response = post(&url, &one_span(sent).request(), Some("quiet")).await?;
+                response.accepted()?;
+            }
+            anyhow::Ok(sent)
+        };
+        let (_, quiet) = tokio::try_join!(lies, honest)?;
+        let peak = spanmill.peak_resident_bytes()?;
+        ensure!(peak < 256 << 20, "{peak} bytes of memory");
+        let rejected = rejected.into_inner();
+        ensure!(rejected > 0, "nothing was rejected");
+        spanmill
+            .finish(&[("liar", REQUESTS), ("quiet", quiet)])
+            .await
+    }
 }

@@ -8,80 +8,8 @@ use spanmill_integration::{needs, python};
 use tempfile::TempDir;
 
 #[tokio::test]
-async fn deb_is_installed_upgraded_and_removed() -> anyhow::Result<()> {
-    run("install_package.py", &["deb", "life-cycle"]).await
-}
-
-#[test]
-fn deb_has_no_lintian_error() -> anyhow::Result<()> {
-    let lintian = needs::program("lintian")?;
-    let program = binary("spanmill")?;
-    let work = TempDir::new()?;
-    let built = Command::new(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../operations/packages/build.sh"
-    ))
-    .arg("deb")
-    .args([program.parent().context("no directory")?, work.path()])
-    .env("COMPRESSION", "1")
-    .output()?;
-    ensure!(built.status.success(), "{built:?}");
-    let package = String::from_utf8(built.stdout)?;
-    let checked = Command::new(lintian)
-        .args(["--fail-on=error", package.trim()])
-        .output()?;
-    ensure!(checked.status.success(), "{checked:?}");
-    Ok(())
-}
-
-#[tokio::test]
-async fn rpm_is_installed_upgraded_and_removed() -> anyhow::Result<()> {
-    run("install_package.py", &["rpm", "life-cycle"]).await
-}
-
-#[tokio::test]
-async fn deb_of_ce549916_is_upgraded() -> anyhow::Result<()> {
-    upgrade_release("deb", "ce549916").await
-}
-
-#[tokio::test]
-async fn rpm_of_ce549916_is_upgraded() -> anyhow::Result<()> {
-    upgrade_release("rpm", "ce549916").await
-}
-
-#[tokio::test]
-async fn deb_of_a379b0d2_is_upgraded() -> anyhow::Result<()> {
-    upgrade_release("deb", "a379b0d2").await
-}
-
-#[tokio::test]
-async fn rpm_of_a379b0d2_is_upgraded() -> anyhow::Result<()> {
-    upgrade_release("rpm", "a379b0d2").await
-}
-
-#[tokio::test]
-async fn deb_of_c51a6e06_is_upgraded() -> anyhow::Result<()> {
-    upgrade_release("deb", "c51a6e06").await
-}
-
-#[tokio::test]
-async fn rpm_of_c51a6e06_is_upgraded() -> anyhow::Result<()> {
-    upgrade_release("rpm", "c51a6e06").await
-}
-
-#[tokio::test]
 async fn versions_agree_and_fixtures_of_releases_are_unchanged() -> anyhow::Result<()> {
     python::run("check_release.py", &[]).await.map(drop)
-}
-
-#[tokio::test]
-async fn package_takes_over_a_service_from_the_archive() -> anyhow::Result<()> {
-    run("install_package.py", &["deb", "replace-archive"]).await
-}
-
-#[tokio::test]
-async fn image_runs_without_privileges_on_a_read_only_root() -> anyhow::Result<()> {
-    run("run_image.py", &[]).await
 }
 
 #[tokio::test]
@@ -109,4 +37,80 @@ async fn run(script: &str, arguments: &[&str]) -> anyhow::Result<()> {
         needs::program(name)?;
     }
     python::run_isolated(script, arguments).await
+}
+
+mod full_suite {
+    use super::*;
+
+    #[tokio::test]
+    async fn deb_is_installed_upgraded_and_removed() -> anyhow::Result<()> {
+        run("install_package.py", &["deb", "life-cycle"]).await
+    }
+
+    #[test]
+    fn deb_has_no_lintian_error() -> anyhow::Result<()> {
+        let lintian = needs::program("lintian")?;
+        let program = binary("spanmill")?;
+        let work = TempDir::new()?;
+        let built = Command::new(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../operations/packages/build.sh"
+        ))
+        .arg("deb")
+        .args([program.parent().context("no directory")?, work.path()])
+        .env("COMPRESSION", "1")
+        .output()?;
+        ensure!(built.status.success(), "{built:?}");
+        let package = String::from_utf8(built.stdout)?;
+        let checked = Command::new(lintian)
+            .args(["--fail-on=error", package.trim()])
+            .output()?;
+        ensure!(checked.status.success(), "{checked:?}");
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn rpm_is_installed_upgraded_and_removed() -> anyhow::Result<()> {
+        run("install_package.py", &["rpm", "life-cycle"]).await
+    }
+
+    #[tokio::test]
+    async fn deb_of_ce549916_is_upgraded() -> anyhow::Result<()> {
+        upgrade_release("deb", "ce549916").await
+    }
+
+    #[tokio::test]
+    async fn rpm_of_ce549916_is_upgraded() -> anyhow::Result<()> {
+        upgrade_release("rpm", "ce549916").await
+    }
+
+    #[tokio::test]
+    async fn deb_of_a379b0d2_is_upgraded() -> anyhow::Result<()> {
+        upgrade_release("deb", "a379b0d2").await
+    }
+
+    #[tokio::test]
+    async fn rpm_of_a379b0d2_is_upgraded() -> anyhow::Result<()> {
+        upgrade_release("rpm", "a379b0d2").await
+    }
+
+    #[tokio::test]
+    async fn deb_of_c51a6e06_is_upgraded() -> anyhow::Result<()> {
+        upgrade_release("deb", "c51a6e06").await
+    }
+
+    #[tokio::test]
+    async fn rpm_of_c51a6e06_is_upgraded() -> anyhow::Result<()> {
+        upgrade_release("rpm", "c51a6e06").await
+    }
+
+    #[tokio::test]
+    async fn package_takes_over_a_service_from_the_archive() -> anyhow::Result<()> {
+        run("install_package.py", &["deb", "replace-archive"]).await
+    }
+
+    #[tokio::test]
+    async fn image_runs_without_privileges_on_a_read_only_root() -> anyhow::Result<()> {
+        run("run_image.py", &[]).await
+    }
 }

@@ -197,17 +197,21 @@ async fn red_selects_an_environment_and_unknown_ones_are_errors() -> anyhow::Res
     spanmill.stop().await.map(drop)
 }
 
-/// Takes six minutes, because usual values are learned in real time.
-#[tokio::test]
-async fn silent_production_is_a_problem_while_staging_continues() -> anyhow::Result<()> {
-    let spanmill = Spanmill::builder().config(SEPARATE).start().await?;
-    for second in 0..360 {
-        if second < 270 {
-            pay_in(&spanmill.otlp_http(), "production", 0).await?;
+mod full_suite {
+    use super::*;
+
+    /// Takes six minutes, because usual values are learned in real time.
+    #[tokio::test]
+    async fn silent_production_is_a_problem_while_staging_continues() -> anyhow::Result<()> {
+        let spanmill = Spanmill::builder().config(SEPARATE).start().await?;
+        for second in 0..360 {
+            if second < 270 {
+                pay_in(&spanmill.otlp_http(), "production", 0).await?;
+            }
+            pay_in(&spanmill.otlp_http(), "staging", 0).await?;
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        pay_in(&spanmill.otlp_http(), "staging", 0).await?;
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        check_status(&spanmill.api(""), 1, "all services in production: silent").await?;
+        spanmill.stop().await.map(drop)
     }
-    check_status(&spanmill.api(""), 1, "all services in production: silent").await?;
-    spanmill.stop().await.map(drop)
 }

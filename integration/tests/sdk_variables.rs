@@ -37,25 +37,6 @@ fn python_sdk_logs_nothing() -> anyhow::Result<()> {
     })
 }
 
-#[test]
-fn java_agent_logs_only_its_version() -> anyhow::Result<()> {
-    let service = java::with_agent("SendAllSignals.java")?;
-    with_default_spanmill(async || {
-        let log = run(&readme_variables()?, &service).await?;
-        let mut of_agent = log.lines().filter(|line| line.contains("otel.javaagent"));
-        let version = of_agent.next().unwrap_or_default();
-        ensure!(version.contains("version:"), "{log}");
-        ensure!(of_agent.next().is_none(), "{log}");
-        for variables in ALL_SIGNALS {
-            let log = run(variables, &service).await?;
-            for advice in [METRICS_ADVICE, LOGS_ADVICE] {
-                ensure!(log.contains(advice), "{variables}: {log}");
-            }
-        }
-        Ok(3)
-    })
-}
-
 fn readme_variables() -> anyhow::Result<String> {
     readme::code("export OTEL_")
 }
@@ -96,4 +77,27 @@ async fn run(variables: &str, service: &[String]) -> anyhow::Result<String> {
     let log = String::from_utf8(output.stdout)?;
     ensure!(output.status.success(), "{log}");
     Ok(log)
+}
+
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn java_agent_logs_only_its_version() -> anyhow::Result<()> {
+        let service = java::with_agent("SendAllSignals.java")?;
+        with_default_spanmill(async || {
+            let log = run(&readme_variables()?, &service).await?;
+            let mut of_agent = log.lines().filter(|line| line.contains("otel.javaagent"));
+            let version = of_agent.next().unwrap_or_default();
+            ensure!(version.contains("version:"), "{log}");
+            ensure!(of_agent.next().is_none(), "{log}");
+            for variables in ALL_SIGNALS {
+                let log = run(variables, &service).await?;
+                for advice in [METRICS_ADVICE, LOGS_ADVICE] {
+                    ensure!(log.contains(advice), "{variables}: {log}");
+                }
+            }
+            Ok(3)
+        })
+    }
 }

@@ -101,24 +101,6 @@ async fn every_edge_is_counted_once_and_none_is_invented() -> anyhow::Result<()>
     compare(spanmill, &truth).await
 }
 
-#[tokio::test]
-async fn with_the_rules_of_tempo_late_spans_are_unpaired() -> anyhow::Result<()> {
-    let config = "
-        metrics_generator:
-          compatibility: tempo
-          processor: {service_graphs: {enable_unpaired_metrics: true}}
-    ";
-    let spanmill = spanmill(config).await?;
-    // With `peer.service`, a client span whose server span is late makes an edge to a virtual node.
-    let file = spanmill.directory().join("topology.yaml");
-    let mut print = Command::new(binary("spangen")?);
-    let shop = print.arg("--print-topology").output().await?.stdout;
-    std::fs::write(&file, [&shop[..], b"peer_service: true\n"].concat())?;
-    let topology = format!("--topology={}", file.display());
-    let truth = send_in_disorder(&spanmill, &["--compatibility=tempo", &topology]).await?;
-    compare(spanmill, &truth).await
-}
-
 async fn compare(spanmill: Spanmill, truth: &GroundTruth) -> anyhow::Result<()> {
     let spans = truth.spans;
     let ledger = spanmill.settled().await?;
@@ -149,4 +131,26 @@ async fn compare(spanmill: Spanmill, truth: &GroundTruth) -> anyhow::Result<()> 
         );
     }
     spanmill.finish(&[]).await
+}
+
+mod full_suite {
+    use super::*;
+
+    #[tokio::test]
+    async fn with_the_rules_of_tempo_late_spans_are_unpaired() -> anyhow::Result<()> {
+        let config = "
+        metrics_generator:
+          compatibility: tempo
+          processor: {service_graphs: {enable_unpaired_metrics: true}}
+    ";
+        let spanmill = spanmill(config).await?;
+        // With `peer.service`, a client span whose server span is late makes an edge to a virtual node.
+        let file = spanmill.directory().join("topology.yaml");
+        let mut print = Command::new(binary("spangen")?);
+        let shop = print.arg("--print-topology").output().await?.stdout;
+        std::fs::write(&file, [&shop[..], b"peer_service: true\n"].concat())?;
+        let topology = format!("--topology={}", file.display());
+        let truth = send_in_disorder(&spanmill, &["--compatibility=tempo", &topology]).await?;
+        compare(spanmill, &truth).await
+    }
 }

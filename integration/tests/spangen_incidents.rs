@@ -89,47 +89,6 @@ async fn send(
 }
 
 #[tokio::test]
-async fn series_during_each_incident_are_those_of_the_truth() -> anyhow::Result<()> {
-    let overrides = NamedTempFile::new()?;
-    let limit = json!({"overrides": {"scan": {"metrics_generator": {"max_active_series": LIMIT}}}});
-    std::fs::write(&overrides, limit.to_string())?;
-    let config = json!({
-        "multitenancy_enabled": true,
-        "metrics_generator": {"processor": {"service_graphs": {
-            "histogram_buckets": BOUNDS,
-            "enable_messaging_system_latency_histogram": true,
-            "enable_virtual_node_label": true,
-        }}},
-        "overrides": {
-            "per_tenant_override_config": overrides.path(),
-            "defaults": {"metrics_generator": {"processors": ["span-metrics", "service-graphs"]}},
-        },
-    });
-    let spanmill = Spanmill::builder().config(&config.to_string());
-    let spanmill = spanmill.start().await?;
-    let runs = CASES.map(|(tenant, incidents, _)| send(&spanmill, tenant, incidents));
-    let truths = try_join_all(runs).await?;
-    spanmill.settled().await?;
-
-    let (mut differences, mut spans) = (Vec::new(), Vec::new());
-    for ((tenant, _, happened), truth) in CASES.into_iter().zip(truths) {
-        let mut series = spanmill.generated(tenant).await?;
-        let mut lines = truth.differences_of_calls(&series);
-        if !happened(&series) {
-            lines.push("the series do not show it".to_owned());
-        }
-        series
-            .samples
-            .retain(|sample| sample.name.starts_with("traces_service_graph_"));
-        lines.extend(truth.differences(&series, &BOUNDS)?);
-        differences.extend(lines.iter().map(|line| format!("{tenant}: {line}")));
-        spans.push((tenant, truth.spans.generated));
-    }
-    ensure!(differences.is_empty(), "\n{}", differences.join("\n"));
-    spanmill.finish(&spans).await
-}
-
-#[tokio::test]
 async fn spans_behind_the_tail_sampler_are_too_old_for_a_slack_of_30_seconds() -> anyhow::Result<()>
 {
     let config = "metrics_generator: {metrics_ingestion_time_range_slack: 30s}";
@@ -145,4 +104,50 @@ async fn spans_behind_the_tail_sampler_are_too_old_for_a_slack_of_30_seconds() -
     let late = ledger.discarded(SINGLE_TENANT, "outside_metrics_ingestion_slack");
     ensure!(0 < late && late < spans.sent, "{late} of {spans:?}");
     spanmill.finish(&[(SINGLE_TENANT, spans.sent - late)]).await
+}
+
+mod full_suite {
+    use super::*;
+
+    #[tokio::test]
+    async fn series_during_each_incident_are_those_of_the_truth() -> anyhow::Result<()> {
+        let overrides = NamedTempFile::new()?;
+        let limit =
+            json!({"overrides": {"scan": {"metrics_generator": {"max_active_series": LIMIT}}}});
+        std::fs::write(&overrides, limit.to_string())?;
+        let config = json!({
+            "multitenancy_enabled": true,
+            "metrics_generator": {"processor": {"service_graphs": {
+                "histogram_buckets": BOUNDS,
+                "enable_messaging_system_latency_histogram": true,
+                "enable_virtual_node_label": true,
+            }}},
+            "overrides": {
+                "per_tenant_override_config": overrides.path(),
+                "defaults": {"metrics_generator": {"processors": ["span-metrics", "service-graphs"]}},
+            },
+        });
+        let spanmill = Spanmill::builder().config(&config.to_string());
+        let spanmill = spanmill.start().await?;
+        let runs = CASES.map(|(tenant, incidents, _)| send(&spanmill, tenant, incidents));
+        let truths = try_join_all(runs).await?;
+        spanmill.settled().await?;
+
+        let (mut differences, mut spans) = (Vec::new(), Vec::new());
+        for ((tenant, _, happened), truth) in CASES.into_iter().zip(truths) {
+            let mut series = spanmill.generated(tenant).await?;
+            let mut lines = truth.differences_of_calls(&series);
+            if !happened(&series) {
+                lines.push("the series do not show it".to_owned());
+            }
+            series
+                .samples
+                .retain(|sample| sample.name.starts_with("traces_service_graph_"));
+            lines.extend(truth.differences(&series, &BOUNDS)?);
+            differences.extend(lines.iter().map(|line| format!("{tenant}: {line}")));
+            spans.push((tenant, truth.spans.generated));
+        }
+        ensure!(differences.is_empty(), "\n{}", differences.join("\n"));
+        spanmill.finish(&spans).await
+    }
 }

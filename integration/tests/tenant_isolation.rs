@@ -64,51 +64,6 @@ fn files_and_threads(spanmill: &Spanmill) -> anyhow::Result<(usize, usize)> {
 }
 
 #[tokio::test]
-async fn a_thousand_tenants_need_no_file_or_thread_each() -> anyhow::Result<()> {
-    // More tenants than files that may stay open.
-    let tenant_count = full_or(1_000, 500);
-
-    let sink = RemoteWriteSink::start().await?;
-    let config = json!({
-        "multitenancy_enabled": true,
-        "metrics_generator": {"storage": {"remote_write": [{"url": sink.url()}]}},
-        "overrides": {"defaults": {"metrics_generator": {"collection_interval": "5s"}}},
-    });
-    let spanmill = Spanmill::builder()
-        .config(&config.to_string())
-        .start()
-        .await?;
-    let (files, threads) = files_and_threads(&spanmill)?;
-    let tenants: Vec<_> = (0..tenant_count)
-        .map(|number| format!("t{number}"))
-        .collect();
-    for tenant in &tenants {
-        let response = post(&spanmill.otlp_http(), &checkout(2).request(), Some(tenant)).await?;
-        response.accepted()?;
-    }
-    eventually("all tenants to be delivered", || async {
-        let received = sink.received();
-        let missing = |tenant: &&String| received.series(tenant, CALLS, &[]).next().is_none();
-        let missing = tenants.iter().filter(missing).count();
-        ensure!(missing == 0, "{missing} are missing");
-        Ok(())
-    })
-    .await?;
-    // Files of tenants with deliveries in progress are open, at most 256.
-    eventually("files to be closed", || async {
-        let now = files_and_threads(&spanmill)?;
-        ensure!(
-            now.0 < files + 300 && now.1 < threads + 50,
-            "{now:?} files and threads, {files} and {threads} before"
-        );
-        Ok(())
-    })
-    .await?;
-    let counts: Vec<_> = tenants.iter().map(|tenant| (tenant.as_str(), 2)).collect();
-    spanmill.finish(&counts).await
-}
-
-#[tokio::test]
 async fn push_without_a_tenant_is_rejected_permanently() -> anyhow::Result<()> {
     let spanmill = multi_tenant().await?;
     for tenant in [None, Some("../acme")] {
@@ -143,4 +98,54 @@ async fn targets_list_every_tenant_for_http_sd() -> anyhow::Result<()> {
         );
     }
     spanmill.finish(&[("acme", 1), ("globex", 1)]).await
+}
+
+mod full_suite {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_thousand_tenants_need_no_file_or_thread_each() -> anyhow::Result<()> {
+        // More tenants than files that may stay open.
+        let tenant_count = full_or(1_000, 500);
+
+        let sink = RemoteWriteSink::start().await?;
+        let config = json!({
+            "multitenancy_enabled": true,
+            "metrics_generator": {"storage": {"remote_write": [{"url": sink.url()}]}},
+            "overrides": {"defaults": {"metrics_generator": {"collection_interval": "5s"}}},
+        });
+        let spanmill = Spanmill::builder()
+            .config(&config.to_string())
+            .start()
+            .await?;
+        let (files, threads) = files_and_threads(&spanmill)?;
+        let tenants: Vec<_> = (0..tenant_count)
+            .map(|number| format!("t{number}"))
+            .collect();
+        for tenant in &tenants {
+            let response =
+                post(&spanmill.otlp_http(), &checkout(2).request(), Some(tenant)).await?;
+            response.accepted()?;
+        }
+        eventually("all tenants to be delivered", || async {
+            let received = sink.received();
+            let missing = |tenant: &&String| received.series(tenant, CALLS, &[]).next().is_none();
+            let missing = tenants.iter().filter(missing).count();
+            ensure!(missing == 0, "{missing} are missing");
+            Ok(())
+        })
+        .await?;
+        // Files of tenants with deliveries in progress are open, at most 256.
+        eventually("files to be closed", || async {
+            let now = files_and_threads(&spanmill)?;
+            ensure!(
+                now.0 < files + 300 && now.1 < threads + 50,
+                "{now:?} files and threads, {files} and {threads} before"
+            );
+            Ok(())
+        })
+        .await?;
+        let counts: Vec<_> = tenants.iter().map(|tenant| (tenant.as_str(), 2)).collect();
+        spanmill.finish(&counts).await
+    }
 }

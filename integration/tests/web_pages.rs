@@ -162,15 +162,6 @@ async fn tenants_with_unusual_service_names_have_pages_on_the_admin_listener() -
 }
 
 #[tokio::test]
-async fn map_of_300_services_is_readable_with_and_without_namespaces() -> anyhow::Result<()> {
-    let config = format!("multitenancy_enabled: true\n{CONFIG_WITH_SPANS}");
-    let spanmill = Spanmill::builder().config(&config).start().await?;
-    let (pages, otlp) = (spanmill.admin(""), spanmill.otlp_http());
-    python::browse("browse_company.py", &[&pages, &otlp]).await?;
-    spanmill.finish(&[("teams", 723), ("plain", 723)]).await
-}
-
-#[tokio::test]
 async fn signed_in_users_never_see_another_tenant() -> anyhow::Result<()> {
     let credential = |name: &str, tenant: &str, roles: [&str; 3]| {
         let bearer_hash = hash_token(&format!("token-of-{name}"));
@@ -194,4 +185,17 @@ async fn signed_in_users_never_see_another_tenant() -> anyhow::Result<()> {
     let arguments = [pages.as_str(), &otlp, "token-of-acme", "token-of-globex"];
     python::browse("browse_signed_in.py", &arguments).await?;
     spanmill.finish(&[("acme", 2), ("globex", 2)]).await
+}
+
+mod full_suite {
+    use super::*;
+
+    #[tokio::test]
+    async fn map_of_300_services_is_readable_with_and_without_namespaces() -> anyhow::Result<()> {
+        let config = format!("multitenancy_enabled: true\n{CONFIG_WITH_SPANS}");
+        let spanmill = Spanmill::builder().config(&config).start().await?;
+        let (pages, otlp) = (spanmill.admin(""), spanmill.otlp_http());
+        python::browse("browse_company.py", &[&pages, &otlp]).await?;
+        spanmill.finish(&[("teams", 723), ("plain", 723)]).await
+    }
 }

@@ -1,4 +1,4 @@
-# Cases for tests/collector/same_series.rs, which describes the keys.
+# Cases for tests/full_suite/collector/same_series.rs, which describes the keys.
 remote write with an http block and a reserved header:
   connectors: &both {span_metrics: {dimensions: [{name: region}]}, service_graph: {dimensions: [http.method]}}
   exporters:

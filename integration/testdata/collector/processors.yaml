@@ -1,4 +1,4 @@
-# Cases for tests/collector/same_series.rs, which describes the keys.
+# Cases for tests/full_suite/collector/same_series.rs, which describes the keys.
 attributes of data points:
   connectors: &both {span_metrics: {dimensions: [{name: http.method}, {name: http.status_code}]}, service_graph: {}}
   processors:

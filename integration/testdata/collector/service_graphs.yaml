@@ -1,4 +1,4 @@
-# Cases for tests/collector/same_series.rs, which describes the keys.
+# Cases for tests/full_suite/collector/same_series.rs, which describes the keys.
 defaults:
   connectors: {service_graph: {}}
   compares_exemplars: true

@@ -1,4 +1,4 @@
-# Cases for tests/collector/same_series.rs, which describes the keys.
+# Cases for tests/full_suite/collector/same_series.rs, which describes the keys.
 defaults, with a sampled span:
   connectors: {span_metrics: {}}
   compares_exemplars: true

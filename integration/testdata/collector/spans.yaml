@@ -1,4 +1,4 @@
-# Sets of spans for tests/collector. The tens of a span's id are the id of its trace.
+# Sets of spans for tests/full_suite/collector. The tens of a span's id are the id of its trace.
 shop:
   - resource: &web {service.name: web, service.namespace: shop, service.instance.id: web-1, host.name: a, region: north, k8s.pod.name: web-x}
     spans:

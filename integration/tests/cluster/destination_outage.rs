@@ -96,23 +96,6 @@ fn during_outage(
 }
 
 #[test]
-fn rolling_restart_during_an_outage_leaves_no_gap() -> anyhow::Result<()> {
-    during_outage(async |cluster| {
-        let mut hand_overs = 0;
-        // As on Kubernetes, the next generator stops before the previous one has all its tokens.
-        for node in &mut cluster.generators {
-            let log = node.stop().await?;
-            ensure!(!log.contains("stays in the spool"), "{log}");
-            hand_overs += usize::from(log.contains("handed undelivered samples over"));
-            node.begin()?;
-            node.ready().await?;
-        }
-        ensure!(hand_overs >= 2, "{hand_overs}");
-        Ok(())
-    })
-}
-
-#[test]
 fn restart_of_the_home_during_an_outage_leaves_no_gap() -> anyhow::Result<()> {
     during_outage(async |cluster| {
         let home = &mut cluster.generators[0];
@@ -129,14 +112,35 @@ fn restart_of_the_home_during_an_outage_leaves_no_gap() -> anyhow::Result<()> {
     })
 }
 
-#[test]
-fn removal_of_the_home_during_an_outage_leaves_no_gap() -> anyhow::Result<()> {
-    during_outage(async |cluster| {
-        let mut home = cluster.generators.remove(0);
-        ensure!(prepare_downscale(&home, Method::POST).await? == "set");
-        let log = home.stop().await?;
-        ensure!(log.contains("no data of this generator is left"), "{log}");
-        cluster.gone.push(home);
-        Ok(())
-    })
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn rolling_restart_during_an_outage_leaves_no_gap() -> anyhow::Result<()> {
+        during_outage(async |cluster| {
+            let mut hand_overs = 0;
+            // As on Kubernetes, the next generator stops before the previous one has all its tokens.
+            for node in &mut cluster.generators {
+                let log = node.stop().await?;
+                ensure!(!log.contains("stays in the spool"), "{log}");
+                hand_overs += usize::from(log.contains("handed undelivered samples over"));
+                node.begin()?;
+                node.ready().await?;
+            }
+            ensure!(hand_overs >= 2, "{hand_overs}");
+            Ok(())
+        })
+    }
+
+    #[test]
+    fn removal_of_the_home_during_an_outage_leaves_no_gap() -> anyhow::Result<()> {
+        during_outage(async |cluster| {
+            let mut home = cluster.generators.remove(0);
+            ensure!(prepare_downscale(&home, Method::POST).await? == "set");
+            let log = home.stop().await?;
+            ensure!(log.contains("no data of this generator is left"), "{log}");
+            cluster.gone.push(home);
+            Ok(())
+        })
+    }
 }

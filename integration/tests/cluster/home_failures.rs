@@ -92,40 +92,6 @@ fn restart_killed_home(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.generators[0].begin()
 }
 
-#[test]
-fn killed_home_costs_one_interval_at_most() -> anyhow::Result<()> {
-    home_fails(
-        async |cluster, _| cluster.generators[0].kill().await,
-        async |cluster, _| restart_killed_home(cluster),
-        Cluster::possibly_lost,
-        // It can crash while a copy is on its way.
-        1.5,
-    )
-}
-
-#[test]
-fn killed_home_with_undelivered_samples_resets_no_counter() -> anyhow::Result<()> {
-    home_fails(
-        async |cluster, _| {
-            cluster.sink.take_down();
-            sleep(2 * INTERVAL).await;
-            cluster.generators[0].kill().await?;
-            cluster.sink.bring_up().await
-        },
-        async |cluster, _| {
-            restart_killed_home(cluster)?;
-            eventually("samples in the spool", || async {
-                let log = cluster.generators[0].log();
-                ensure!(log.contains("samples of an earlier process"), "{log}");
-                Ok(())
-            })
-            .await
-        },
-        Cluster::possibly_lost,
-        1.5,
-    )
-}
-
 /// Distributors know only from responses that the copy of such a recent collection is complete.
 #[test]
 fn home_killed_just_after_a_collection_has_few_possibly_lost_spans() -> anyhow::Result<()> {
@@ -158,49 +124,87 @@ fn home_killed_just_after_a_collection_has_few_possibly_lost_spans() -> anyhow::
     )
 }
 
-#[test]
-fn frozen_home_writes_nothing_when_it_continues() -> anyhow::Result<()> {
-    home_fails(
-        async |cluster, _| cluster.generators[0].signal("STOP").await,
-        async |cluster, _| cluster.generators[0].signal("CONT").await,
-        no_loss,
-        0.0,
-    )
-}
+mod full_suite {
+    use super::*;
 
-#[test]
-fn home_that_reaches_only_the_destination_writes_nothing() -> anyhow::Result<()> {
-    home_fails(
-        async |cluster, network| {
-            let (home, destination) = (
-                cluster.generators[0].host().address(),
-                network.own_address(),
-            );
-            network.drop(
-                "partition",
-                &format!("ip saddr {home} ip daddr != {destination}"),
-            )?;
-            network.drop(
-                "partition",
-                &format!("ip daddr {home} ip saddr != {destination}"),
-            )
-        },
-        async |cluster, network| {
-            let home = &cluster.generators[0];
-            eventually("the warning", || async {
-                let log = home.log();
-                ensure!(log.contains("reaches no majority of the voters"), "{log}");
-                Ok(())
-            })
-            .await?;
-            let problems = home.ring().await?["problems"].to_string();
-            ensure!(
-                problems.contains("g1 reaches no majority of the voters"),
-                "{problems}"
-            );
-            network.stop_dropping("partition")
-        },
-        no_loss,
-        0.0,
-    )
+    #[test]
+    fn killed_home_costs_one_interval_at_most() -> anyhow::Result<()> {
+        home_fails(
+            async |cluster, _| cluster.generators[0].kill().await,
+            async |cluster, _| restart_killed_home(cluster),
+            Cluster::possibly_lost,
+            // It can crash while a copy is on its way.
+            1.5,
+        )
+    }
+
+    #[test]
+    fn killed_home_with_undelivered_samples_resets_no_counter() -> anyhow::Result<()> {
+        home_fails(
+            async |cluster, _| {
+                cluster.sink.take_down();
+                sleep(2 * INTERVAL).await;
+                cluster.generators[0].kill().await?;
+                cluster.sink.bring_up().await
+            },
+            async |cluster, _| {
+                restart_killed_home(cluster)?;
+                eventually("samples in the spool", || async {
+                    let log = cluster.generators[0].log();
+                    ensure!(log.contains("samples of an earlier process"), "{log}");
+                    Ok(())
+                })
+                .await
+            },
+            Cluster::possibly_lost,
+            1.5,
+        )
+    }
+
+    #[test]
+    fn frozen_home_writes_nothing_when_it_continues() -> anyhow::Result<()> {
+        home_fails(
+            async |cluster, _| cluster.generators[0].signal("STOP").await,
+            async |cluster, _| cluster.generators[0].signal("CONT").await,
+            no_loss,
+            0.0,
+        )
+    }
+
+    #[test]
+    fn home_that_reaches_only_the_destination_writes_nothing() -> anyhow::Result<()> {
+        home_fails(
+            async |cluster, network| {
+                let (home, destination) = (
+                    cluster.generators[0].host().address(),
+                    network.own_address(),
+                );
+                network.drop(
+                    "partition",
+                    &format!("ip saddr {home} ip daddr != {destination}"),
+                )?;
+                network.drop(
+                    "partition",
+                    &format!("ip daddr {home} ip saddr != {destination}"),
+                )
+            },
+            async |cluster, network| {
+                let home = &cluster.generators[0];
+                eventually("the warning", || async {
+                    let log = home.log();
+                    ensure!(log.contains("reaches no majority of the voters"), "{log}");
+                    Ok(())
+                })
+                .await?;
+                let problems = home.ring().await?["problems"].to_string();
+                ensure!(
+                    problems.contains("g1 reaches no majority of the voters"),
+                    "{problems}"
+                );
+                network.stop_dropping("partition")
+            },
+            no_loss,
+            0.0,
+        )
+    }
 }

@@ -10,26 +10,6 @@ use crate::problems::{
 };
 
 #[test]
-fn problem_keeps_its_start_when_the_home_stops() -> anyhow::Result<()> {
-    Network::run(async |mut network| {
-        let mut cluster = Cluster::start_with(&mut network, HOME_G1, &binary("spanmill")?).await?;
-        let distributor = &cluster.distributors[0];
-        let since_ms =
-            fail_until_named(&distributor.otlp_http(), &distributor.api(PROBLEMS)).await?;
-        cluster.wait_for_home("g1").await?;
-        let mut home = cluster.generators.remove(0);
-        home.stop().await?;
-        cluster.gone.push(home);
-        // No more spans are sent, so the next home cannot find the problem by itself.
-        for node in cluster.distributors.iter().chain(&cluster.generators) {
-            let url = node.api(PROBLEMS);
-            ensure!(eventually("the verdict", || failing_since(&url)).await? == since_ms);
-        }
-        cluster.stop_nodes().await
-    })
-}
-
-#[test]
 fn environments_stay_separate_when_the_home_stops() -> anyhow::Result<()> {
     Network::run(async |mut network| {
         let config = "overrides: {defaults: {metrics_generator: {home_generator: g1, separate_environments: true}}}";
@@ -43,4 +23,29 @@ fn environments_stay_separate_when_the_home_stops() -> anyhow::Result<()> {
         eventually("the verdict", || check_only_staging_fails(&url)).await?;
         cluster.stop_nodes().await
     })
+}
+
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn problem_keeps_its_start_when_the_home_stops() -> anyhow::Result<()> {
+        Network::run(async |mut network| {
+            let mut cluster =
+                Cluster::start_with(&mut network, HOME_G1, &binary("spanmill")?).await?;
+            let distributor = &cluster.distributors[0];
+            let since_ms =
+                fail_until_named(&distributor.otlp_http(), &distributor.api(PROBLEMS)).await?;
+            cluster.wait_for_home("g1").await?;
+            let mut home = cluster.generators.remove(0);
+            home.stop().await?;
+            cluster.gone.push(home);
+            // No more spans are sent, so the next home cannot find the problem by itself.
+            for node in cluster.distributors.iter().chain(&cluster.generators) {
+                let url = node.api(PROBLEMS);
+                ensure!(eventually("the verdict", || failing_since(&url)).await? == since_ms);
+            }
+            cluster.stop_nodes().await
+        })
+    }
 }

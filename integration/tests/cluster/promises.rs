@@ -61,52 +61,11 @@ fn home_that_is_cut_off_from_generators_and_then_dies_invents_nothing() -> anyho
 }
 
 #[test]
-fn zone_of_the_home_may_fail_after_a_short_outage_of_the_copy() -> anyhow::Result<()> {
-    run(ZONES, async |cluster, Roles { home, holder }| {
-        let zone = ZONES
-            .zones
-            .iter()
-            .find(|zone| zone.contains(&home))
-            .unwrap();
-        ensure!(
-            !zone.contains(&holder),
-            "the copy is in the zone of the home"
-        );
-        // The home must send a copy before it notices the outage. Gossip works, so the ring does not change.
-        cluster
-            .wait_until_before_collection(TENANT, INTERVAL / 4)
-            .await?;
-        cluster.split(&[holder], &cluster.nodes_except(&[holder]), Traffic::Grpc)?;
-        sleep(Duration::from_millis(3_500)).await;
-        cluster.heal()?;
-        cluster.wait_until_healthy().await?;
-        cluster.counts_after(PROMISED_GAP).await?;
-        ensure!(
-            cluster.metric(home, HOME_TENANTS).await? == 1,
-            "the tenant has moved"
-        );
-        survives_crash(cluster, zone).await
-    })
-}
-
-#[test]
 fn home_that_no_node_hears_is_no_second_writer() -> anyhow::Result<()> {
     run(THREE, async |cluster, Roles { home, .. }| {
         cluster.cut(&[home], &cluster.nodes_except(&[home]), Traffic::All)?;
         cluster.counts_after(PROMISED_GAP).await?;
         wait_for_successor(cluster, home).await?;
-        cluster.heal()?;
-        recovers_all_spans(cluster).await
-    })
-}
-
-#[test]
-fn home_that_hears_no_node_is_replaced() -> anyhow::Result<()> {
-    run(THREE, async |cluster, Roles { home, .. }| {
-        cluster.cut(&cluster.nodes_except(&[home]), &[home], Traffic::All)?;
-        cluster.counts_after(PROMISED_GAP).await?;
-        wait_for_successor(cluster, home).await?;
-        reports_no_majority(cluster, home).await?;
         cluster.heal()?;
         recovers_all_spans(cluster).await
     })
@@ -130,16 +89,6 @@ fn pause_of_the_home_loses_nothing() -> anyhow::Result<()> {
         cluster.node(home).signal("STOP").await?;
         wait_for_successor(cluster, home).await?;
         cluster.node(home).signal("CONT").await?;
-        recovers_all_spans(cluster).await
-    })
-}
-
-#[test]
-fn pause_of_the_network_of_the_home_loses_nothing() -> anyhow::Result<()> {
-    run(THREE, async |cluster, Roles { home, .. }| {
-        cluster.node(home).host().disconnect()?;
-        wait_for_successor(cluster, home).await?;
-        cluster.node(home).host().reconnect()?;
         recovers_all_spans(cluster).await
     })
 }
@@ -173,27 +122,6 @@ fn home_with_a_closed_port_stops_no_tenant() -> anyhow::Result<()> {
         names_silent_node(cluster, holder, home).await?;
         cluster.node(home).host().accept()?;
         recovers_all_spans(cluster).await
-    })
-}
-
-#[test]
-fn closed_port_of_the_holder_stops_no_new_tenant_and_no_takeover() -> anyhow::Result<()> {
-    run(FIVE, async |cluster, Roles { home, holder }| {
-        cluster.node(holder).host().refuse(GRPC_PORT)?;
-        cluster.start_load(&["new-1", "new-2"]).await?;
-        names_silent_node(cluster, home, holder).await?;
-        survives_crash(cluster, &[home]).await
-    })
-}
-
-#[test]
-fn wrong_token_of_the_holder_stops_no_new_tenant_and_no_takeover() -> anyhow::Result<()> {
-    run(FIVE, async |cluster, Roles { home, holder }| {
-        cluster.restart_with(holder, WRONG_TOKEN).await?;
-        cluster.counts_after(Duration::ZERO).await?;
-        cluster.start_load(&["new-1", "new-2"]).await?;
-        names_silent_node(cluster, home, holder).await?;
-        survives_crash(cluster, &[home]).await
     })
 }
 
@@ -245,15 +173,6 @@ fn pinned_tenants_continue_when_their_zone_fails() -> anyhow::Result<()> {
 fn two_generators_survive_a_crash_of_the_home() -> anyhow::Result<()> {
     run(TWO, async |cluster, Roles { home, .. }| {
         survives_crash(cluster, &[home]).await
-    })
-}
-
-#[test]
-fn two_generators_survive_a_crash_of_the_holder() -> anyhow::Result<()> {
-    run(TWO, async |cluster, Roles { holder, .. }| {
-        cluster.crash(&[holder]).await?;
-        cluster.counts_after(INTERVAL).await?;
-        recovers_all_spans(cluster).await
     })
 }
 
@@ -427,4 +346,89 @@ async fn wait_for_readiness(
         },
     )
     .await
+}
+
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn zone_of_the_home_may_fail_after_a_short_outage_of_the_copy() -> anyhow::Result<()> {
+        run(ZONES, async |cluster, Roles { home, holder }| {
+            let zone = ZONES
+                .zones
+                .iter()
+                .find(|zone| zone.contains(&home))
+                .unwrap();
+            ensure!(
+                !zone.contains(&holder),
+                "the copy is in the zone of the home"
+            );
+            // The home must send a copy before it notices the outage. Gossip works, so the ring does not change.
+            cluster
+                .wait_until_before_collection(TENANT, INTERVAL / 4)
+                .await?;
+            cluster.split(&[holder], &cluster.nodes_except(&[holder]), Traffic::Grpc)?;
+            sleep(Duration::from_millis(3_500)).await;
+            cluster.heal()?;
+            cluster.wait_until_healthy().await?;
+            cluster.counts_after(PROMISED_GAP).await?;
+            ensure!(
+                cluster.metric(home, HOME_TENANTS).await? == 1,
+                "the tenant has moved"
+            );
+            survives_crash(cluster, zone).await
+        })
+    }
+
+    #[test]
+    fn home_that_hears_no_node_is_replaced() -> anyhow::Result<()> {
+        run(THREE, async |cluster, Roles { home, .. }| {
+            cluster.cut(&cluster.nodes_except(&[home]), &[home], Traffic::All)?;
+            cluster.counts_after(PROMISED_GAP).await?;
+            wait_for_successor(cluster, home).await?;
+            reports_no_majority(cluster, home).await?;
+            cluster.heal()?;
+            recovers_all_spans(cluster).await
+        })
+    }
+
+    #[test]
+    fn pause_of_the_network_of_the_home_loses_nothing() -> anyhow::Result<()> {
+        run(THREE, async |cluster, Roles { home, .. }| {
+            cluster.node(home).host().disconnect()?;
+            wait_for_successor(cluster, home).await?;
+            cluster.node(home).host().reconnect()?;
+            recovers_all_spans(cluster).await
+        })
+    }
+
+    #[test]
+    fn closed_port_of_the_holder_stops_no_new_tenant_and_no_takeover() -> anyhow::Result<()> {
+        run(FIVE, async |cluster, Roles { home, holder }| {
+            cluster.node(holder).host().refuse(GRPC_PORT)?;
+            cluster.start_load(&["new-1", "new-2"]).await?;
+            names_silent_node(cluster, home, holder).await?;
+            survives_crash(cluster, &[home]).await
+        })
+    }
+
+    #[test]
+    fn wrong_token_of_the_holder_stops_no_new_tenant_and_no_takeover() -> anyhow::Result<()> {
+        run(FIVE, async |cluster, Roles { home, holder }| {
+            cluster.restart_with(holder, WRONG_TOKEN).await?;
+            cluster.counts_after(Duration::ZERO).await?;
+            cluster.start_load(&["new-1", "new-2"]).await?;
+            names_silent_node(cluster, home, holder).await?;
+            survives_crash(cluster, &[home]).await
+        })
+    }
+
+    #[test]
+    fn two_generators_survive_a_crash_of_the_holder() -> anyhow::Result<()> {
+        run(TWO, async |cluster, Roles { holder, .. }| {
+            cluster.crash(&[holder]).await?;
+            cluster.counts_after(INTERVAL).await?;
+            recovers_all_spans(cluster).await
+        })
+    }
 }

@@ -53,37 +53,6 @@ fn flood(to: SocketAddr) -> anyhow::Result<u64> {
 }
 
 #[test]
-fn flood_of_invalid_gossip_changes_no_ownership() -> anyhow::Result<()> {
-    Network::run(async |mut network| {
-        let program = binary("spanmill")?;
-        let cluster = Cluster::start_with(&mut network, GOSSIP_KEY, &program).await?;
-        let distributors = cluster.addresses();
-        let node = &cluster.generators[0];
-        let to = (node.host().address(), 7946).into();
-        let rejected = async || -> anyhow::Result<f64> {
-            let metrics = node.metrics().await?;
-            Ok(metrics.sum("spanmill_ring_gossip_refused_total", &[]))
-        };
-        let attack = async |clients: &Clients| {
-            clients.more(BETWEEN).await?;
-            let (changes, cpu) = (cluster.ring_changes().await?, node.cpu()?);
-            let sent = spawn_blocking(move || flood(to)).await??;
-            let (cpu, rejected) = (node.cpu()? - cpu, rejected().await?);
-            eprintln!(
-                "{sent} datagrams in {FLOOD:?}, of which {rejected} were read, for {cpu:?} of CPU"
-            );
-            ensure!(rejected > 0.0);
-            let moved = cluster.ring_changes().await? - changes;
-            ensure!(moved == 0.0, "{moved} changes");
-            clients.more(BETWEEN).await
-        };
-        let ((), sent) = Clients::during(distributors, attack).await?;
-        cluster.is_exact(&sent, 0.99).await?;
-        cluster.stop().await
-    })
-}
-
-#[test]
 fn generator_rejects_senders_without_the_token() -> anyhow::Result<()> {
     Network::run(async |mut network| {
         let program = binary("spanmill")?;
@@ -131,4 +100,39 @@ fn generator_rejects_senders_without_the_token() -> anyhow::Result<()> {
         cluster.is_exact(&sent, 1.0).await?;
         cluster.stop().await
     })
+}
+
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn flood_of_invalid_gossip_changes_no_ownership() -> anyhow::Result<()> {
+        Network::run(async |mut network| {
+            let program = binary("spanmill")?;
+            let cluster = Cluster::start_with(&mut network, GOSSIP_KEY, &program).await?;
+            let distributors = cluster.addresses();
+            let node = &cluster.generators[0];
+            let to = (node.host().address(), 7946).into();
+            let rejected = async || -> anyhow::Result<f64> {
+                let metrics = node.metrics().await?;
+                Ok(metrics.sum("spanmill_ring_gossip_refused_total", &[]))
+            };
+            let attack = async |clients: &Clients| {
+                clients.more(BETWEEN).await?;
+                let (changes, cpu) = (cluster.ring_changes().await?, node.cpu()?);
+                let sent = spawn_blocking(move || flood(to)).await??;
+                let (cpu, rejected) = (node.cpu()? - cpu, rejected().await?);
+                eprintln!(
+                    "{sent} datagrams in {FLOOD:?}, of which {rejected} were read, for {cpu:?} of CPU"
+                );
+                ensure!(rejected > 0.0);
+                let moved = cluster.ring_changes().await? - changes;
+                ensure!(moved == 0.0, "{moved} changes");
+                clients.more(BETWEEN).await
+            };
+            let ((), sent) = Clients::during(distributors, attack).await?;
+            cluster.is_exact(&sent, 0.99).await?;
+            cluster.stop().await
+        })
+    }
 }

@@ -18,14 +18,6 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// The duration of an outage after which a home has announced its backlog to the voters.
 const OUTAGE: Duration = Duration::from_secs(20);
 
-#[test]
-fn restart_of_the_home_during_a_pause_of_the_holder_loses_nothing() -> anyhow::Result<()> {
-    run(THREE, async |cluster, Roles { home, holder }| {
-        restart_during_pause(cluster, home, holder).await?;
-        recovers_all_spans(cluster).await
-    })
-}
-
 /// A restart drops the copy, so only the paused home has the counters.
 #[test]
 fn restart_of_the_holder_during_a_pause_of_the_home_loses_nothing() -> anyhow::Result<()> {
@@ -63,27 +55,6 @@ fn pause_of_the_home_in_an_outage_of_prometheus_loses_no_sample() -> anyhow::Res
 }
 
 #[test]
-fn counters_continue_while_all_generators_are_lost_and_replaced_in_turn() -> anyhow::Result<()> {
-    run(THREE, async |cluster, Roles { home, holder }| {
-        let third = cluster.generators_except(&[home, holder])[0];
-        cluster.wait_for_voters(&["g1", "g2", "g3"]).await?;
-        for (crashes, lost, new) in [(1, home, "g4"), (2, holder, "g5"), (3, third, "g6")] {
-            // Each crash may lose the spans of one interval.
-            cluster.wait_for_backlog(crashes * INTERVAL_SPANS).await?;
-            cluster.crash(&[lost]).await?;
-            cluster.add_generator(new)?;
-            cluster.wait_until_healthy().await?;
-            let running = cluster.generators_except(&[]);
-            cluster.wait_for_voters(&running).await?;
-            cluster.counts_after(Duration::ZERO).await?;
-        }
-        let verdict = judge_continuous(cluster).await?;
-        ensure!(verdict.reported_lost == 0, "{verdict:?}");
-        Ok(())
-    })
-}
-
-#[test]
 fn first_two_generators_to_stop_write_a_new_tenant_without_the_last() -> anyhow::Result<()> {
     Network::run(async |network| {
         let mut cluster = Scenario::start(network, THREE).await?;
@@ -92,36 +63,6 @@ fn first_two_generators_to_stop_write_a_new_tenant_without_the_last() -> anyhow:
         cluster.start_load(&[TENANT]).await?;
         recovers_all_spans(&mut cluster).await?;
         cluster.stop().await
-    })
-}
-
-#[test]
-fn counters_continue_when_the_first_and_the_last_to_stop_return() -> anyhow::Result<()> {
-    run(THREE, async |cluster, Roles { home, holder }| {
-        let third = cluster.generators_except(&[home, holder])[0];
-        stop_in_turn(cluster, [holder, third, home]).await?;
-        start(cluster, [holder, home]).await?;
-        cluster.counts_after(Duration::ZERO).await?;
-        let verdict = cluster.judge().await?;
-        ensure!(verdict.resets == 0 && verdict.is_complete(), "{verdict:?}");
-        Ok(())
-    })
-}
-
-#[test]
-fn tenant_of_the_last_generator_to_stop_starts_at_zero_after_the_wait() -> anyhow::Result<()> {
-    run(THREE, async |cluster, Roles { home, holder }| {
-        let third = cluster.generators_except(&[home, holder])[0];
-        // This stops the load. Otherwise the last spans of the home would stay on its disk.
-        cluster.judge().await?;
-        stop_in_turn(cluster, [holder, third, home]).await?;
-        start(cluster, [holder, third]).await?;
-        // The whole wait is longer than the timeout of a test. Spans arrive during its second half.
-        sleep(RETURN_TIME / 2).await;
-        cluster.start_load(&[TENANT]).await?;
-        let verdict = cluster.judge().await?;
-        ensure!(verdict.resets > 0 && verdict.is_complete(), "{verdict:?}");
-        Ok(())
     })
 }
 
@@ -186,4 +127,68 @@ async fn start(cluster: &mut Scenario, ids: [Id; 2]) -> anyhow::Result<()> {
         cluster.restart_with(id, "{}").await?;
     }
     cluster.wait_until_healthy().await
+}
+
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn restart_of_the_home_during_a_pause_of_the_holder_loses_nothing() -> anyhow::Result<()> {
+        run(THREE, async |cluster, Roles { home, holder }| {
+            restart_during_pause(cluster, home, holder).await?;
+            recovers_all_spans(cluster).await
+        })
+    }
+
+    #[test]
+    fn counters_continue_while_all_generators_are_lost_and_replaced_in_turn() -> anyhow::Result<()>
+    {
+        run(THREE, async |cluster, Roles { home, holder }| {
+            let third = cluster.generators_except(&[home, holder])[0];
+            cluster.wait_for_voters(&["g1", "g2", "g3"]).await?;
+            for (crashes, lost, new) in [(1, home, "g4"), (2, holder, "g5"), (3, third, "g6")] {
+                // Each crash may lose the spans of one interval.
+                cluster.wait_for_backlog(crashes * INTERVAL_SPANS).await?;
+                cluster.crash(&[lost]).await?;
+                cluster.add_generator(new)?;
+                cluster.wait_until_healthy().await?;
+                let running = cluster.generators_except(&[]);
+                cluster.wait_for_voters(&running).await?;
+                cluster.counts_after(Duration::ZERO).await?;
+            }
+            let verdict = judge_continuous(cluster).await?;
+            ensure!(verdict.reported_lost == 0, "{verdict:?}");
+            Ok(())
+        })
+    }
+
+    #[test]
+    fn counters_continue_when_the_first_and_the_last_to_stop_return() -> anyhow::Result<()> {
+        run(THREE, async |cluster, Roles { home, holder }| {
+            let third = cluster.generators_except(&[home, holder])[0];
+            stop_in_turn(cluster, [holder, third, home]).await?;
+            start(cluster, [holder, home]).await?;
+            cluster.counts_after(Duration::ZERO).await?;
+            let verdict = cluster.judge().await?;
+            ensure!(verdict.resets == 0 && verdict.is_complete(), "{verdict:?}");
+            Ok(())
+        })
+    }
+
+    #[test]
+    fn tenant_of_the_last_generator_to_stop_starts_at_zero_after_the_wait() -> anyhow::Result<()> {
+        run(THREE, async |cluster, Roles { home, holder }| {
+            let third = cluster.generators_except(&[home, holder])[0];
+            // This stops the load. Otherwise the last spans of the home would stay on its disk.
+            cluster.judge().await?;
+            stop_in_turn(cluster, [holder, third, home]).await?;
+            start(cluster, [holder, third]).await?;
+            // The whole wait is longer than the timeout of a test. Spans arrive during its second half.
+            sleep(RETURN_TIME / 2).await;
+            cluster.start_load(&[TENANT]).await?;
+            let verdict = cluster.judge().await?;
+            ensure!(verdict.resets > 0 && verdict.is_complete(), "{verdict:?}");
+            Ok(())
+        })
+    }
 }

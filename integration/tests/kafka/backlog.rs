@@ -200,88 +200,92 @@ async fn single_process_fills_the_gap() -> anyhow::Result<()> {
     kafka.finish().await
 }
 
-#[test]
-fn cluster_fills_the_gap_although_a_home_crashes_in_it() -> anyhow::Result<()> {
-    Network::run(async |mut network| {
-        let mut cluster = Cluster::start(&mut network, PARTITIONS).await?;
-        let outage = Outage::prepare(&cluster.kafka, &cluster.traffic).await?;
-        let mut readers = [
-            cluster.reader(&mut network, "d1").await?,
-            cluster.reader(&mut network, "d2").await?,
-        ];
-        outage
-            .wait_for_start(&cluster.generators[2].admin(""))
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn cluster_fills_the_gap_although_a_home_crashes_in_it() -> anyhow::Result<()> {
+        Network::run(async |mut network| {
+            let mut cluster = Cluster::start(&mut network, PARTITIONS).await?;
+            let outage = Outage::prepare(&cluster.kafka, &cluster.traffic).await?;
+            let mut readers = [
+                cluster.reader(&mut network, "d1").await?,
+                cluster.reader(&mut network, "d2").await?,
+            ];
+            outage
+                .wait_for_start(&cluster.generators[2].admin(""))
+                .await?;
+            try_join_all(
+                readers
+                    .iter_mut()
+                    .chain(&mut cluster.generators)
+                    .map(Node::stop),
+            )
             .await?;
-        try_join_all(
-            readers
-                .iter_mut()
-                .chain(&mut cluster.generators)
-                .map(Node::stop),
-        )
-        .await?;
-        let end = outage.pass().await?;
-        for nodes in [&mut cluster.generators[..], &mut readers] {
+            let end = outage.pass().await?;
+            for nodes in [&mut cluster.generators[..], &mut readers] {
+                nodes.iter_mut().try_for_each(Node::begin)?;
+                try_join_all(nodes.iter_mut().map(Node::ready)).await?;
+            }
+            outage.wait_for_samples("a", outage.start + 60).await?;
+            let home = &mut cluster.generators[0];
+            eventually("the tenant at its home", || async {
+                ensure!(
+                    home.metrics()
+                        .await?
+                        .sum("spanmill_generator_home_tenants", &[])
+                        > 0.0
+                );
+                Ok(())
+            })
+            .await?;
+            home.kill().await?;
+            cluster.generators.remove(0);
+            outage.check(end, 0.3, Some("a")).await?;
+            let [first, mut second] = readers;
+            second.stop().await?;
+            cluster.finish(first).await
+        })
+    }
+
+    #[test]
+    fn cluster_fills_the_gap_after_all_its_nodes_are_killed() -> anyhow::Result<()> {
+        Network::run(async |mut network| {
+            let mut cluster = Cluster::start(&mut network, PARTITIONS).await?;
+            let outage = Outage::prepare(&cluster.kafka, &cluster.traffic).await?;
+            let mut nodes = vec![cluster.reader(&mut network, "d1").await?];
+            outage
+                .wait_for_start(&cluster.generators[2].admin(""))
+                .await?;
+            // Records between the commit and the last sample would count twice.
+            outage.wait_for_samples("a", outage.start - 17).await?;
+            eventually("the commit of all written records", || async {
+                let query = "sum(last_over_time(traces_spanmetrics_calls_total[1h]))";
+                let uncommitted = nodes[0]
+                    .metrics()
+                    .await?
+                    .sum("spanmill_kafka_uncommitted_records", &[]);
+                let written = cluster.traffic.prometheus.value(query, None).await?;
+                let all = 2 * (BEFORE as u64 * CALLS_PER_SECOND + PARTITIONS);
+                ensure!(
+                    written + uncommitted <= all as f64,
+                    "{written} + {uncommitted}"
+                );
+                Ok(())
+            })
+            .await?;
+            nodes.append(&mut cluster.generators);
+            try_join_all(nodes.iter_mut().map(Node::kill)).await?;
+            let end = outage.pass().await?;
             nodes.iter_mut().try_for_each(Node::begin)?;
             try_join_all(nodes.iter_mut().map(Node::ready)).await?;
-        }
-        outage.wait_for_samples("a", outage.start + 60).await?;
-        let home = &mut cluster.generators[0];
-        eventually("the tenant at its home", || async {
-            ensure!(
-                home.metrics()
-                    .await?
-                    .sum("spanmill_generator_home_tenants", &[])
-                    > 0.0
-            );
-            Ok(())
+            // The restart from 0 moves up to one sample distance, a quarter of the window. A spike would be 1,000 %.
+            outage.check(end, 0.5, None).await?;
+            let resets = "max(resets(traces_spanmetrics_calls_total[1h]))";
+            ensure!(cluster.traffic.prometheus.value(resets, None).await? == 1.0);
+            try_join_all(nodes.iter_mut().map(Node::kill)).await?;
+            cluster.traffic.prometheus.stop().await?;
+            cluster.kafka.finish().await
         })
-        .await?;
-        home.kill().await?;
-        cluster.generators.remove(0);
-        outage.check(end, 0.3, Some("a")).await?;
-        let [first, mut second] = readers;
-        second.stop().await?;
-        cluster.finish(first).await
-    })
-}
-
-#[test]
-fn cluster_fills_the_gap_after_all_its_nodes_are_killed() -> anyhow::Result<()> {
-    Network::run(async |mut network| {
-        let mut cluster = Cluster::start(&mut network, PARTITIONS).await?;
-        let outage = Outage::prepare(&cluster.kafka, &cluster.traffic).await?;
-        let mut nodes = vec![cluster.reader(&mut network, "d1").await?];
-        outage
-            .wait_for_start(&cluster.generators[2].admin(""))
-            .await?;
-        // Records between the commit and the last sample would count twice.
-        outage.wait_for_samples("a", outage.start - 17).await?;
-        eventually("the commit of all written records", || async {
-            let query = "sum(last_over_time(traces_spanmetrics_calls_total[1h]))";
-            let uncommitted = nodes[0]
-                .metrics()
-                .await?
-                .sum("spanmill_kafka_uncommitted_records", &[]);
-            let written = cluster.traffic.prometheus.value(query, None).await?;
-            let all = 2 * (BEFORE as u64 * CALLS_PER_SECOND + PARTITIONS);
-            ensure!(
-                written + uncommitted <= all as f64,
-                "{written} + {uncommitted}"
-            );
-            Ok(())
-        })
-        .await?;
-        nodes.append(&mut cluster.generators);
-        try_join_all(nodes.iter_mut().map(Node::kill)).await?;
-        let end = outage.pass().await?;
-        nodes.iter_mut().try_for_each(Node::begin)?;
-        try_join_all(nodes.iter_mut().map(Node::ready)).await?;
-        // The restart from 0 moves up to one sample distance, a quarter of the window. A spike would be 1,000 %.
-        outage.check(end, 0.5, None).await?;
-        let resets = "max(resets(traces_spanmetrics_calls_total[1h]))";
-        ensure!(cluster.traffic.prometheus.value(resets, None).await? == 1.0);
-        try_join_all(nodes.iter_mut().map(Node::kill)).await?;
-        cluster.traffic.prometheus.stop().await?;
-        cluster.kafka.finish().await
-    })
+    }
 }

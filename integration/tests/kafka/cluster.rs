@@ -149,132 +149,137 @@ fn calls_and_edges_are_exact_while_readers_and_homes_are_killed_and_frozen() -> 
     })
 }
 
-#[test]
-fn a_reader_that_cannot_reach_kafka_leaves_its_partitions_to_another_one() -> anyhow::Result<()> {
-    Network::run(async |mut network| {
-        let cluster = Cluster::start(&mut network, 8).await?;
-        let (producer, traffic) = (cluster.kafka.producer(&[])?, &cluster.traffic);
-        let mut d1 = cluster.reader(&mut network, "d1").await?;
-        let d2 = cluster.reader(&mut network, "d2").await?;
-        let is_share = |count| (1.0..8.0).contains(&count);
-        metric(&d1, "kafka_partitions", is_share).await?;
-        let link = format!("ip saddr {} tcp dport 9092", d1.host().address());
-        network.drop("link", &link)?;
-        producer.send_all(traffic.calls("a", 16)).await?;
-        traffic.check().await?;
-        metric(&d1, "kafka_partitions", |count| count == 0.0).await?;
-        network.stop_dropping("link")?;
-        metric(&d1, "kafka_partitions", is_share).await?;
-        d1.stop().await?;
-        cluster.finish(d2).await
-    })
-}
+mod full_suite {
+    use super::*;
 
-#[test]
-fn a_blocked_or_flooding_tenant_does_not_stop_another_one() -> anyhow::Result<()> {
-    Network::run(async |mut network| {
-        let mut cluster = Cluster::start(&mut network, 1).await?;
-        // Compressed, the padding would not fill the limited link.
-        let plain = "metrics_generator_client: {grpc_client_config: {grpc_compression: none}}";
-        cluster.config = cluster.config.with(plain)?;
-        let reader = cluster.reader(&mut network, "d1").await?;
-        let (producer, traffic) = (
-            cluster.kafka.producer(&[("compression.type", "lz4")])?,
-            &mut cluster.traffic,
-        );
-        producer
-            .send_all([traffic.calls("a", 1), traffic.calls("b", 1)].concat())
-            .await?;
-        traffic.check().await?;
-        traffic.padding = 50_000;
-        let link = format!(
-            "ip saddr {} ip daddr {} tcp dport 9095",
-            reader.host().address(),
-            cluster.generators[0].host().address()
-        );
-        for limit in ["limit rate over 2 mbytes/second", ""] {
-            let before = traffic.spans("a").await?;
-            network.drop("link", &format!("{link} {limit}"))?;
-            // Both cursors decode the first one, and only the second cursor decodes the last one.
-            let invalid = || vec![Record::new(TOPIC, "no spans").tenant("a")];
+    #[test]
+    fn a_reader_that_cannot_reach_kafka_leaves_its_partitions_to_another_one() -> anyhow::Result<()>
+    {
+        Network::run(async |mut network| {
+            let cluster = Cluster::start(&mut network, 8).await?;
+            let (producer, traffic) = (cluster.kafka.producer(&[])?, &cluster.traffic);
+            let mut d1 = cluster.reader(&mut network, "d1").await?;
+            let d2 = cluster.reader(&mut network, "d2").await?;
+            let is_share = |count| (1.0..8.0).contains(&count);
+            metric(&d1, "kafka_partitions", is_share).await?;
+            let link = format!("ip saddr {} tcp dport 9092", d1.host().address());
+            network.drop("link", &link)?;
+            producer.send_all(traffic.calls("a", 16)).await?;
+            traffic.check().await?;
+            metric(&d1, "kafka_partitions", |count| count == 0.0).await?;
+            network.stop_dropping("link")?;
+            metric(&d1, "kafka_partitions", is_share).await?;
+            d1.stop().await?;
+            cluster.finish(d2).await
+        })
+    }
+
+    #[test]
+    fn a_blocked_or_flooding_tenant_does_not_stop_another_one() -> anyhow::Result<()> {
+        Network::run(async |mut network| {
+            let mut cluster = Cluster::start(&mut network, 1).await?;
+            // Compressed, the padding would not fill the limited link.
+            let plain = "metrics_generator_client: {grpc_client_config: {grpc_compression: none}}";
+            cluster.config = cluster.config.with(plain)?;
+            let reader = cluster.reader(&mut network, "d1").await?;
+            let (producer, traffic) = (
+                cluster.kafka.producer(&[("compression.type", "lz4")])?,
+                &mut cluster.traffic,
+            );
             producer
-                .send_all(
-                    [
-                        traffic.calls("a", 1),
-                        invalid(),
-                        traffic.calls("a", 1_999),
-                        invalid(),
-                    ]
-                    .concat(),
-                )
+                .send_all([traffic.calls("a", 1), traffic.calls("b", 1)].concat())
                 .await?;
-            producer.send_all(traffic.calls("b", 10)).await?;
-            traffic.arrived("b").await?;
-            ensure!(traffic.spans("a").await? < before + 4_000);
-            metric(&reader, "kafka_lag_records", |records| records > 1_000.0).await?;
-            eventually("the tenant in the status of another node", || async {
-                let mut command = Command::new(binary("spanmillctl")?);
-                let output = command
-                    .args(["kafka", "--url", &cluster.generators[2].admin("")])
-                    .output()
+            traffic.check().await?;
+            traffic.padding = 50_000;
+            let link = format!(
+                "ip saddr {} ip daddr {} tcp dport 9095",
+                reader.host().address(),
+                cluster.generators[0].host().address()
+            );
+            for limit in ["limit rate over 2 mbytes/second", ""] {
+                let before = traffic.spans("a").await?;
+                network.drop("link", &format!("{link} {limit}"))?;
+                // Both cursors decode the first one, and only the second cursor decodes the last one.
+                let invalid = || vec![Record::new(TOPIC, "no spans").tenant("a")];
+                producer
+                    .send_all(
+                        [
+                            traffic.calls("a", 1),
+                            invalid(),
+                            traffic.calls("a", 1_999),
+                            invalid(),
+                        ]
+                        .concat(),
+                    )
                     .await?;
-                let text = String::from_utf8(output.stdout)?;
-                ensure!(
-                    [TOPIC, " d1 ", "tenant a: "]
-                        .iter()
-                        .all(|part| text.contains(part)),
-                    "{text}"
-                );
+                producer.send_all(traffic.calls("b", 10)).await?;
+                traffic.arrived("b").await?;
+                ensure!(traffic.spans("a").await? < before + 4_000);
+                metric(&reader, "kafka_lag_records", |records| records > 1_000.0).await?;
+                eventually("the tenant in the status of another node", || async {
+                    let mut command = Command::new(binary("spanmillctl")?);
+                    let output = command
+                        .args(["kafka", "--url", &cluster.generators[2].admin("")])
+                        .output()
+                        .await?;
+                    let text = String::from_utf8(output.stdout)?;
+                    ensure!(
+                        [TOPIC, " d1 ", "tenant a: "]
+                            .iter()
+                            .all(|part| text.contains(part)),
+                        "{text}"
+                    );
+                    Ok(())
+                })
+                .await?;
+                network.stop_dropping("link")?;
+                traffic.check().await?;
+            }
+            metric(&reader, "kafka_repeated_records_total", |records| {
+                records > 4_000.0
+            })
+            .await?;
+            metric(&reader, "kafka_skipped_records_total", |records| {
+                records == 4.0
+            })
+            .await?;
+            cluster.finish(reader).await
+        })
+    }
+
+    #[test]
+    fn a_new_reader_skips_the_records_that_only_a_blocked_tenant_needs() -> anyhow::Result<()> {
+        Network::run(async |mut network| {
+            let cluster = Cluster::start(&mut network, 1).await?;
+            let mut reader = cluster.reader(&mut network, "d1").await?;
+            let (producer, traffic) = (cluster.kafka.producer(&[])?, &cluster.traffic);
+            let (from, to) = (
+                reader.host().address(),
+                cluster.generators[0].host().address(),
+            );
+            network.drop(
+                "link",
+                &format!("ip saddr {from} ip daddr {to} tcp dport 9095"),
+            )?;
+            producer
+                .send_all([traffic.calls("a", 500), traffic.calls("b", 10)].concat())
+                .await?;
+            eventually("the blocked tenant in the status", || async {
+                let status = text_of(client().get(reader.admin("/api/v1/kafka"))).await?;
+                ensure!(status.contains("tenant a: "), "{status}");
                 Ok(())
             })
             .await?;
+            traffic.arrived("b").await?;
+            reader.stop().await?;
+            reader.begin()?;
+            reader.ready().await?;
+            producer.send_all(traffic.calls("b", 10)).await?;
+            traffic.arrived("b").await?;
+            metric(&reader, "kafka_records_total", |records| records <= 40.0).await?;
+            ensure!(traffic.spans("a").await? == 0);
             network.stop_dropping("link")?;
-            traffic.check().await?;
-        }
-        metric(&reader, "kafka_repeated_records_total", |records| {
-            records > 4_000.0
+            cluster.finish(reader).await
         })
-        .await?;
-        metric(&reader, "kafka_skipped_records_total", |records| {
-            records == 4.0
-        })
-        .await?;
-        cluster.finish(reader).await
-    })
-}
-
-#[test]
-fn a_new_reader_skips_the_records_that_only_a_blocked_tenant_needs() -> anyhow::Result<()> {
-    Network::run(async |mut network| {
-        let cluster = Cluster::start(&mut network, 1).await?;
-        let mut reader = cluster.reader(&mut network, "d1").await?;
-        let (producer, traffic) = (cluster.kafka.producer(&[])?, &cluster.traffic);
-        let (from, to) = (
-            reader.host().address(),
-            cluster.generators[0].host().address(),
-        );
-        network.drop(
-            "link",
-            &format!("ip saddr {from} ip daddr {to} tcp dport 9095"),
-        )?;
-        producer
-            .send_all([traffic.calls("a", 500), traffic.calls("b", 10)].concat())
-            .await?;
-        eventually("the blocked tenant in the status", || async {
-            let status = text_of(client().get(reader.admin("/api/v1/kafka"))).await?;
-            ensure!(status.contains("tenant a: "), "{status}");
-            Ok(())
-        })
-        .await?;
-        traffic.arrived("b").await?;
-        reader.stop().await?;
-        reader.begin()?;
-        reader.ready().await?;
-        producer.send_all(traffic.calls("b", 10)).await?;
-        traffic.arrived("b").await?;
-        metric(&reader, "kafka_records_total", |records| records <= 40.0).await?;
-        ensure!(traffic.spans("a").await? == 0);
-        network.stop_dropping("link")?;
-        cluster.finish(reader).await
-    })
+    }
 }

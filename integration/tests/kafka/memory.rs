@@ -15,26 +15,6 @@ const LIMIT: u64 = 200_000_000;
 const LARGER_LIMIT: u64 = 250_000_000;
 
 #[tokio::test]
-async fn a_compressed_backlog_of_five_times_the_memory_limit_is_counted() -> anyhow::Result<()> {
-    let (kafka, mut traffic) = tokio::try_join!(Kafka::start(), Traffic::start(50))?;
-    kafka.create_topic(TOPIC, 100, 1, &[]).await?;
-    traffic.padding = 50_000;
-    let producer = kafka.producer(&[("compression.type", "zstd")])?;
-    for age in (0..100).rev() {
-        producer
-            .send_all(traffic.past_calls("a", 100, Duration::from_secs(age)))
-            .await?;
-    }
-    let spanmill = traffic
-        .reader(&kafka, &format!("memory_limit: {LIMIT}"))
-        .await?;
-    traffic.check().await?;
-    check_peak(&spanmill, LIMIT)?;
-    traffic.finish(spanmill).await?;
-    kafka.finish().await
-}
-
-#[tokio::test]
 async fn huge_batches_are_skipped_and_huge_fetches_are_counted_with_each_codec()
 -> anyhow::Result<()> {
     let kafka = Kafka::start().await?;
@@ -112,4 +92,29 @@ fn check_peak(spanmill: &Spanmill, limit: u64) -> anyhow::Result<()> {
     eprintln!("peak: {peak} bytes");
     ensure!(peak < limit);
     Ok(())
+}
+
+mod full_suite {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_compressed_backlog_of_five_times_the_memory_limit_is_counted() -> anyhow::Result<()>
+    {
+        let (kafka, mut traffic) = tokio::try_join!(Kafka::start(), Traffic::start(50))?;
+        kafka.create_topic(TOPIC, 100, 1, &[]).await?;
+        traffic.padding = 50_000;
+        let producer = kafka.producer(&[("compression.type", "zstd")])?;
+        for age in (0..100).rev() {
+            producer
+                .send_all(traffic.past_calls("a", 100, Duration::from_secs(age)))
+                .await?;
+        }
+        let spanmill = traffic
+            .reader(&kafka, &format!("memory_limit: {LIMIT}"))
+            .await?;
+        traffic.check().await?;
+        check_peak(&spanmill, LIMIT)?;
+        traffic.finish(spanmill).await?;
+        kafka.finish().await
+    }
 }

@@ -100,65 +100,6 @@ async fn fails(url: &str, arguments: &str, part: &str) {
 }
 
 #[tokio::test]
-async fn undo_for_five_hundred_tenants_keeps_the_plans_that_changed_meanwhile() -> anyhow::Result<()>
-{
-    let (spanmill, _file) = start().await?;
-    let url = spanmill.admin("");
-    let steps = async {
-        let set = "overrides set metrics_generator.max_active_series=700 --name more --matching t* --watch 1s";
-        fails(&url, set, "Tenants to change: 500.").await;
-        let mut changed = Vec::new();
-        for (percent, upgraded) in [(20, 0..10), (100, 10..20)] {
-            let step = format!("{set} --percent {percent} --yes --json");
-            let billing = async {
-                for index in upgraded {
-                    control(&url, &format!("overrides set --plan pro --tenant t{index}")).await?;
-                    tokio::time::sleep(Duration::from_millis(300)).await;
-                }
-                anyhow::Ok(())
-            };
-            let (report, ()) = tokio::try_join!(control(&url, &step), billing)?;
-            let report: Value = serde_json::from_str(&report)?;
-            changed.push(report["results"].as_array().unwrap().len());
-        }
-        limits_are(&url, |_| 700).await?;
-        assert!(
-            (60..140).contains(&changed[0]) && changed[0] + changed[1] == 500,
-            "{changed:?}"
-        );
-        for later in [
-            "metrics_generator.max_cardinality_per_label=50 --name second --all-tenants --watch 1s --yes",
-            "--plan pro --tenant t21",
-            "metrics_generator.max_active_series=800 --tenant t20",
-        ] {
-            control(&url, &format!("overrides set {later}")).await?;
-        }
-        let undone = control(&url, "overrides undo more --all-tenants").await?;
-        assert!(
-            undone.contains("t20:\nconflict")
-                && undone.contains("Undone now: 499. With conflicts: 1."),
-            "{undone}"
-        );
-        for index in 0..500 {
-            let mut want = match index {
-                0..20 | 21 => json!({"plan": "pro"}),
-                20 => json!({"metrics_generator": {"max_active_series": 800}}),
-                _ => json!({}),
-            };
-            want["metrics_generator"]["max_cardinality_per_label"] = json!(50);
-            assert_eq!(stored(&url, &format!("t{index}")).await?, want, "t{index}");
-        }
-        limits_are(&url, |index| match index {
-            0..20 | 21 => 9_000,
-            20 => 800,
-            _ => 500,
-        })
-        .await
-    };
-    under_load(&spanmill, 500, Box::pin(steps)).await
-}
-
-#[tokio::test]
 async fn harmful_change_stops_after_the_first_wave_also_when_it_is_repeated() -> anyhow::Result<()>
 {
     let (spanmill, _file) = start().await?;
@@ -244,4 +185,68 @@ async fn trace_span_uses_a_filter_from_the_api() -> anyhow::Result<()> {
     let text = control(&spanmill.admin(""), &command).await?;
     assert!(text.starts_with("The tenant is suspended"), "{text}");
     Ok(())
+}
+
+mod full_suite {
+    use super::*;
+
+    #[tokio::test]
+    async fn undo_for_five_hundred_tenants_keeps_the_plans_that_changed_meanwhile()
+    -> anyhow::Result<()> {
+        let (spanmill, _file) = start().await?;
+        let url = spanmill.admin("");
+        let steps = async {
+            let set = "overrides set metrics_generator.max_active_series=700 --name more --matching t* --watch 1s";
+            fails(&url, set, "Tenants to change: 500.").await;
+            let mut changed = Vec::new();
+            for (percent, upgraded) in [(20, 0..10), (100, 10..20)] {
+                let step = format!("{set} --percent {percent} --yes --json");
+                let billing = async {
+                    for index in upgraded {
+                        control(&url, &format!("overrides set --plan pro --tenant t{index}"))
+                            .await?;
+                        tokio::time::sleep(Duration::from_millis(300)).await;
+                    }
+                    anyhow::Ok(())
+                };
+                let (report, ()) = tokio::try_join!(control(&url, &step), billing)?;
+                let report: Value = serde_json::from_str(&report)?;
+                changed.push(report["results"].as_array().unwrap().len());
+            }
+            limits_are(&url, |_| 700).await?;
+            assert!(
+                (60..140).contains(&changed[0]) && changed[0] + changed[1] == 500,
+                "{changed:?}"
+            );
+            for later in [
+                "metrics_generator.max_cardinality_per_label=50 --name second --all-tenants --watch 1s --yes",
+                "--plan pro --tenant t21",
+                "metrics_generator.max_active_series=800 --tenant t20",
+            ] {
+                control(&url, &format!("overrides set {later}")).await?;
+            }
+            let undone = control(&url, "overrides undo more --all-tenants").await?;
+            assert!(
+                undone.contains("t20:\nconflict")
+                    && undone.contains("Undone now: 499. With conflicts: 1."),
+                "{undone}"
+            );
+            for index in 0..500 {
+                let mut want = match index {
+                    0..20 | 21 => json!({"plan": "pro"}),
+                    20 => json!({"metrics_generator": {"max_active_series": 800}}),
+                    _ => json!({}),
+                };
+                want["metrics_generator"]["max_cardinality_per_label"] = json!(50);
+                assert_eq!(stored(&url, &format!("t{index}")).await?, want, "t{index}");
+            }
+            limits_are(&url, |index| match index {
+                0..20 | 21 => 9_000,
+                20 => 800,
+                _ => 500,
+            })
+            .await
+        };
+        under_load(&spanmill, 500, Box::pin(steps)).await
+    }
 }

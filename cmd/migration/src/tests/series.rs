@@ -1,4 +1,4 @@
-//! Cases that the comparison with the real Collector (`integration/tests/collector`) cannot show: other
+//! Cases that the comparison with the real Collector (`integration/tests/full_suite/collector`) cannot show: other
 //! programs and versions, and statements without a translation.
 
 use super::*;

@@ -92,41 +92,6 @@ fn nodes_know_the_number_of_distributors_three_seconds_after_a_change() {
     }
 }
 
-/// Together the reports are longer than the longest message, also when compressed.
-#[test]
-fn node_joins_fifty_others_with_reports_of_64_tenants_without_ip_fragments() {
-    in_virtual_time(async {
-        let world = World::new(1);
-        world.loss_percent.store(1, Ordering::SeqCst);
-        let mut cluster = Cluster::of_size(world.clone(), 50, None);
-        for number in 0..50 {
-            cluster.start(number).await;
-        }
-        cluster.converge().await;
-        let word = |_| format!("{:x}", world.number(0, u64::MAX));
-        for number in 0..50 {
-            let tenant = |_| TenantReport {
-                id: (0..3).map(word).collect(),
-                ..TenantReport::default()
-            };
-            cluster.ring(number).set_report(&NodeReport {
-                tenants: (0..64).map(tenant).collect(),
-                ..NodeReport::default()
-            });
-        }
-        sleep(Duration::from_secs(1)).await;
-        cluster.start(50).await;
-        cluster.converge().await;
-        assert_eq!(world.log_and_violations().1, [""; 0]);
-        sleep(Duration::from_secs(1)).await;
-        for number in 0..=50 {
-            let reports = cluster.ring(number).reports();
-            let tenants = reports.iter().map(|(_, report)| report.tenants.len());
-            assert_eq!(tenants.sum::<usize>(), 50 * 64, "node {number}");
-        }
-    });
-}
-
 #[test]
 fn every_node_agrees_again_after_changes_and_faults() {
     if let Ok(seed) = std::env::var("SPANMILL_SIMULATION_SEED") {
@@ -188,5 +153,44 @@ fn planted_bugs_are_found() {
         });
         println!("{bug:?} is found with seed {found:?}");
         assert!(found.is_some(), "{bug:?}");
+    }
+}
+
+mod full_suite {
+    use super::*;
+
+    /// Together the reports are longer than the longest message, also when compressed.
+    #[test]
+    fn node_joins_fifty_others_with_reports_of_64_tenants_without_ip_fragments() {
+        in_virtual_time(async {
+            let world = World::new(1);
+            world.loss_percent.store(1, Ordering::SeqCst);
+            let mut cluster = Cluster::of_size(world.clone(), 50, None);
+            for number in 0..50 {
+                cluster.start(number).await;
+            }
+            cluster.converge().await;
+            let word = |_| format!("{:x}", world.number(0, u64::MAX));
+            for number in 0..50 {
+                let tenant = |_| TenantReport {
+                    id: (0..3).map(word).collect(),
+                    ..TenantReport::default()
+                };
+                cluster.ring(number).set_report(&NodeReport {
+                    tenants: (0..64).map(tenant).collect(),
+                    ..NodeReport::default()
+                });
+            }
+            sleep(Duration::from_secs(1)).await;
+            cluster.start(50).await;
+            cluster.converge().await;
+            assert_eq!(world.log_and_violations().1, [""; 0]);
+            sleep(Duration::from_secs(1)).await;
+            for number in 0..=50 {
+                let reports = cluster.ring(number).reports();
+                let tenants = reports.iter().map(|(_, report)| report.tenants.len());
+                assert_eq!(tenants.sum::<usize>(), 50 * 64, "node {number}");
+            }
+        });
     }
 }

@@ -293,31 +293,6 @@ fn one_failure_at_a_low_rate_names_nothing_even_if_it_stands_for_many() {
 }
 
 #[test]
-fn errors_are_named_at_the_series_limit() {
-    let limited = |config: &mut TenantConfig| config.registry.max_active_series = 3_000;
-    let mut shop = Shop::new(0, limited);
-    shop.faults = vec![Scanner];
-    shop.run(60);
-    let endpoints = shop
-        .instance
-        .activity(Some("frontend"))
-        .detail
-        .unwrap()
-        .endpoints;
-    assert!(
-        endpoints
-            .iter()
-            .any(|endpoint| endpoint.name == "(overflow)")
-    );
-    let of_scanned: Situation = (
-        "of the scanned service",
-        &[Errors("frontend", 0.3)],
-        &[("frontend", "failing")],
-    );
-    check(&[Scanner], limited, &[ERRORS, DOWN, of_scanned]);
-}
-
-#[test]
 fn errors_are_named_behind_a_tail_sampler() {
     check(&[TailSampler], |_| {}, &[ERRORS]);
 }
@@ -392,5 +367,34 @@ fn verdict_and_charts_survive_a_move_a_takeover_and_a_restart() {
             "{way}"
         );
         assert_eq!(gauge(&shop), named([(DATABASE, "slow")]), "{way}");
+    }
+}
+
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn errors_are_named_at_the_series_limit() {
+        let limited = |config: &mut TenantConfig| config.registry.max_active_series = 3_000;
+        let mut shop = Shop::new(0, limited);
+        shop.faults = vec![Scanner];
+        shop.run(60);
+        let endpoints = shop
+            .instance
+            .activity(Some("frontend"))
+            .detail
+            .unwrap()
+            .endpoints;
+        assert!(
+            endpoints
+                .iter()
+                .any(|endpoint| endpoint.name == "(overflow)")
+        );
+        let of_scanned: Situation = (
+            "of the scanned service",
+            &[Errors("frontend", 0.3)],
+            &[("frontend", "failing")],
+        );
+        check(&[Scanner], limited, &[ERRORS, DOWN, of_scanned]);
     }
 }

@@ -100,14 +100,18 @@ fn routine(w: &mut World, t: u32) {
     }
 }
 
-#[test]
-fn healthy_week_wakes_nobody() {
-    // One seed takes as long as all other tests together.
-    for seed in crate::seeds().step_by(2) {
-        let mut alerts = Alerts::default();
-        company(seed).play(7 * DAY, routine, |verdict, now| {
-            alerts.evaluate(verdict, now)
-        });
-        assert!(alerts.fired.is_empty(), "seed {seed}: {:?}", alerts.fired);
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn healthy_week_wakes_nobody() {
+        // One seed takes as long as all other tests together.
+        for seed in crate::seeds().step_by(2) {
+            let mut alerts = Alerts::default();
+            company(seed).play(7 * DAY, routine, |verdict, now| {
+                alerts.evaluate(verdict, now)
+            });
+            assert!(alerts.fired.is_empty(), "seed {seed}: {:?}", alerts.fired);
+        }
     }
 }

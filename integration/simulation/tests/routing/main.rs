@@ -47,26 +47,6 @@ fn every_span_is_accounted_for_whatever_happens_1() {
     every_span_is_accounted_for(0);
 }
 
-#[test]
-fn every_span_is_accounted_for_whatever_happens_2() {
-    every_span_is_accounted_for(1);
-}
-
-#[test]
-fn every_span_is_accounted_for_whatever_happens_3() {
-    every_span_is_accounted_for(2);
-}
-
-#[test]
-fn every_span_is_accounted_for_whatever_happens_4() {
-    every_span_is_accounted_for(3);
-}
-
-#[test]
-fn every_span_is_accounted_for_whatever_happens_5() {
-    every_span_is_accounted_for(4);
-}
-
 /// Runs every fifth seed, beginning with number `part`.
 fn every_span_is_accounted_for(part: u64) {
     if let Ok(seed) = std::env::var("SPANMILL_SIMULATION_SEED") {
@@ -194,4 +174,28 @@ fn first_seed_among(seeds: Range<u64>, bug: Bug) -> Outcome {
 
 fn seeds() -> Range<u64> {
     fixtures::simulation_seeds(SEEDS).unwrap()
+}
+
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn every_span_is_accounted_for_whatever_happens_2() {
+        every_span_is_accounted_for(1);
+    }
+
+    #[test]
+    fn every_span_is_accounted_for_whatever_happens_3() {
+        every_span_is_accounted_for(2);
+    }
+
+    #[test]
+    fn every_span_is_accounted_for_whatever_happens_4() {
+        every_span_is_accounted_for(3);
+    }
+
+    #[test]
+    fn every_span_is_accounted_for_whatever_happens_5() {
+        every_span_is_accounted_for(4);
+    }
 }

@@ -57,26 +57,6 @@ fn each_span_counts_once_whatever_happens_to_starved_generators() {
     check_seeds(Trouble::Starved, 20);
 }
 
-#[test]
-fn each_span_counts_once_and_generators_stay_productive_whatever_happens_in_a_spike() {
-    check_seeds(Trouble::Spike, 100);
-}
-
-#[test]
-fn bug_that_shares_no_records_between_distributors_is_found() {
-    for trouble in [Trouble::Starved, Trouble::Spike] {
-        let mut found = (0..10).flat_map(|seed| run(seed, trouble, Some(Bug::SharesNoRecords)).1);
-        assert!(found.any(|line| line.contains("too many")), "{trouble:?}");
-    }
-}
-
-#[test]
-fn bug_that_takes_a_slow_generator_for_dead_is_found() {
-    let bug = Some(Bug::FailsOverInDoubt);
-    let mut found = (0..10).flat_map(|seed| run(seed, Trouble::Starved, bug).1);
-    assert!(found.any(|line| line.contains("too many")));
-}
-
 /// Runs one in `step` seeds.
 fn check_seeds(trouble: Trouble, step: usize) {
     if let Ok(seed) = std::env::var("SPANMILL_SIMULATION_SEED") {
@@ -276,5 +256,30 @@ impl Load {
                 "{totals:?}, and {reported} spans possibly duplicated"
             ));
         }
+    }
+}
+
+mod full_suite {
+    use super::*;
+
+    #[test]
+    fn each_span_counts_once_and_generators_stay_productive_whatever_happens_in_a_spike() {
+        check_seeds(Trouble::Spike, 100);
+    }
+
+    #[test]
+    fn bug_that_shares_no_records_between_distributors_is_found() {
+        for trouble in [Trouble::Starved, Trouble::Spike] {
+            let mut found =
+                (0..10).flat_map(|seed| run(seed, trouble, Some(Bug::SharesNoRecords)).1);
+            assert!(found.any(|line| line.contains("too many")), "{trouble:?}");
+        }
+    }
+
+    #[test]
+    fn bug_that_takes_a_slow_generator_for_dead_is_found() {
+        let bug = Some(Bug::FailsOverInDoubt);
+        let mut found = (0..10).flat_map(|seed| run(seed, Trouble::Starved, bug).1);
+        assert!(found.any(|line| line.contains("too many")));
     }
 }

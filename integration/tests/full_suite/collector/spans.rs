@@ -32,8 +32,8 @@ struct Span {
 
 /// Returns a request in JSON with the spans of a set, which ended `age` ago.
 pub(super) fn request(set: &str, age: Duration) -> anyhow::Result<String> {
-    let text =
-        include_str!("../../testdata/collector/spans.yaml").replace("LONG_TEXT", &"x".repeat(3000));
+    let text = include_str!("../../../testdata/collector/spans.yaml")
+        .replace("LONG_TEXT", &"x".repeat(3000));
     let sets: BTreeMap<String, Vec<Resource>> = serde_saphyr::from_str(&text)?;
     let end = UNIX_EPOCH.elapsed()? - age;
     let resources = sets.get(set).context("no such spans")?.iter().map(|resource| {

@@ -8,8 +8,8 @@ use spanmill_integration::traces::{Traces, post};
 use spanmill_integration::{Network, Node, Target, eventually};
 use tokio::time::sleep;
 
-use super::harness::Cluster;
-use super::promises::HOME_TENANTS;
+use crate::cluster::harness::Cluster;
+use crate::cluster::promises::HOME_TENANTS;
 
 const TENANTS: usize = 1_000;
 const CALLS: &str = "traces_spanmetrics_calls_total";

@@ -10,7 +10,7 @@ use spanmill_integration::traces::{Traces, post};
 use spanmill_integration::{Network, Node, eventually, needs};
 use tokio::time::sleep;
 
-use super::harness::Cluster;
+use crate::cluster::harness::Cluster;
 
 const TENANTS: usize = 300;
 const CALLS: &str = "traces_spanmetrics_calls_total";

@@ -44,22 +44,28 @@ struct Case {
 
 #[tokio::test]
 async fn span_metrics_differ_only_as_reported() -> anyhow::Result<()> {
-    run(include_str!("../../testdata/collector/span_metrics.yaml")).await
+    run(include_str!(
+        "../../../testdata/collector/span_metrics.yaml"
+    ))
+    .await
 }
 
 #[tokio::test]
 async fn service_graphs_differ_only_as_reported() -> anyhow::Result<()> {
-    run(include_str!("../../testdata/collector/service_graphs.yaml")).await
+    run(include_str!(
+        "../../../testdata/collector/service_graphs.yaml"
+    ))
+    .await
 }
 
 #[tokio::test]
 async fn exporters_differ_only_as_reported() -> anyhow::Result<()> {
-    run(include_str!("../../testdata/collector/exporters.yaml")).await
+    run(include_str!("../../../testdata/collector/exporters.yaml")).await
 }
 
 #[tokio::test]
 async fn processors_differ_only_as_reported() -> anyhow::Result<()> {
-    run(include_str!("../../testdata/collector/processors.yaml")).await
+    run(include_str!("../../../testdata/collector/processors.yaml")).await
 }
 
 async fn run(cases: &str) -> anyhow::Result<()> {

@@ -9,9 +9,9 @@ use spanmill_integration::eventually;
 use spanmill_integration::kafka::Kafka;
 use spanmill_integration::traces::{Traces, post};
 
-use super::single_reader::{finish, reader, skipped};
+use crate::kafka::single_reader::{finish, reader, skipped};
 
-const GUIDE: &str = include_str!("../../../docs/operators/kafka.md");
+const GUIDE: &str = include_str!("../../../../docs/operators/kafka.md");
 
 #[tokio::test]
 async fn the_collector_of_the_guide_keeps_all_spans_and_their_tenants() -> anyhow::Result<()> {

@@ -8,7 +8,7 @@ use spanmill_integration::cgroup::Cgroup;
 use spanmill_integration::traces::{Traces, post};
 use spanmill_integration::{Network, Node, eventually, needs};
 
-use super::harness::Cluster;
+use crate::cluster::harness::Cluster;
 
 const MEMORY: u64 = 320 << 20;
 const LARGE_TENANTS: u64 = 24;

@@ -8,7 +8,7 @@ use spanmill_integration::binaries::binary;
 use spanmill_integration::traces::{Traces, post};
 use spanmill_integration::{Network, Node, eventually};
 
-use super::harness::Cluster;
+use crate::cluster::harness::Cluster;
 
 const REQUESTS: u64 = 140;
 const SPANS_OF_A_REQUEST: u64 = 1_000;

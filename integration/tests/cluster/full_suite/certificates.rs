@@ -8,7 +8,7 @@ use spanmill_integration::binaries::binary;
 use spanmill_integration::certificate_authority::CertificateAuthority;
 use spanmill_integration::{Clients, Network, eventually};
 
-use super::harness::{BETWEEN, Cluster};
+use crate::cluster::harness::{BETWEEN, Cluster};
 
 /// The interval at which nodes check for new certificates.
 const LOOK: Duration = Duration::from_secs(60);

@@ -19,7 +19,7 @@ use spanmill_integration::{Network, Node, RemoteWriteSink, eventually};
 use tempfile::NamedTempFile;
 use tokio::time::sleep;
 
-use super::scenario::{Id, Layout, RETURN_TIME, Scenario, Traffic};
+use crate::cluster::scenario::{Id, Layout, RETURN_TIME, Scenario, Traffic};
 
 const SETTINGS: &str = "
 memberlist: {secret_keys: [AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=]}

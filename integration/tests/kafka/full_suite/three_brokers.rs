@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use spanmill_integration::eventually;
 use spanmill_integration::kafka::Kafka;
 
-use super::traffic::{TOPIC, Traffic, metric};
+use crate::kafka::traffic::{TOPIC, Traffic, metric};
 
 #[tokio::test]
 async fn reading_continues_while_a_killed_leader_stays_down() -> anyhow::Result<()> {
@@ -67,7 +67,7 @@ async fn new_records_at_old_offsets_count_after_an_unclean_election() -> anyhow:
         .context("no follower")?;
     let frozen = traffic.reader(&kafka, "{}").await?;
     // This one learns the old epoch from its commit.
-    let restarted = super::single_reader::reader(&kafka.brokers(), TOPIC, "")
+    let restarted = crate::kafka::single_reader::reader(&kafka.brokers(), TOPIC, "")
         .start()
         .await?;
     kafka

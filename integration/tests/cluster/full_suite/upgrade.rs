@@ -15,7 +15,7 @@ use spanmill_integration::binaries::binary;
 use spanmill_integration::remote_write_sink::{Received, ReceivedSeries};
 use spanmill_integration::{Clients, ClusterConfig, Network, needs};
 
-use super::harness::{BETWEEN, Cluster};
+use crate::cluster::harness::{BETWEEN, Cluster};
 
 /// A released version. `RELEASES` in the `Makefile` has the same names.
 #[derive(Clone, Copy)]

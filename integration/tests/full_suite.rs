@@ -1,0 +1,7 @@
+//! The behaviors that only `make test-full` tests.
+
+mod collector;
+mod cortex;
+mod decompression_bombs;
+mod many_tenants;
+mod outages;
