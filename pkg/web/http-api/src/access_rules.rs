@@ -6,34 +6,23 @@
 mod mounted;
 mod unrouted;
 
-use std::convert::Infallible;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::FromRequestParts;
 use axum::http::Method;
-use axum::http::request::Parts;
 use distributor::{Distributor, UsageTracker};
-use percent_encoding::percent_decode_str;
 use query_api::TraceqlApi;
-use server::authentication::{BrowserPages, Permissions, RequiredAccess, Role, sign_in_routes};
+use server::authentication::{RequiredAccess, Role, sign_in_routes};
 use server::grpc::Health;
 use server::{Access, Route};
 
-use crate::api_routes::OPERATIONS;
+use crate::api_routes::Operation;
 use crate::listener::ListenerKind;
-use crate::openapi::operation::Operation;
+use crate::openapi::OPERATIONS;
+use crate::route_access::{Rule, find, permissions};
+use crate::web_pages::PAGES;
 use crate::{
     generator_commands, overrides_api, overrides_status, ring_status, status_pages, web_pages,
-};
-
-static PAGES: LazyLock<Vec<Route>> = LazyLock::new(web_pages::declared_routes);
-
-/// The pages for browsers, on the HTTP API and on the admin listener.
-pub const BROWSER_PAGES: BrowserPages = BrowserPages {
-    has: |path| find(&PAGES, &Method::GET, path).is_some(),
-    has_form: |path| find(&PAGES, &Method::POST, path).is_some(),
-    sign_in: |next, problem| web_pages::html_page(ui::session::login_page(next, problem)),
 };
 
 /// The declared routes of all listeners, including routes that this process does not serve.
@@ -46,14 +35,6 @@ pub struct AccessRules {
     /// All other routes. The admin listener also has those of the HTTP API.
     listeners: Vec<(ListenerKind, Vec<Route>)>,
 }
-
-/// Whether a request is from an operator or support, who may see files, destinations and nodes. Without
-/// authentication it is true, so ports that tenants share must not have the route.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct IsOperator(pub(crate) bool);
-
-/// The access of a request, and the tenant in its path, which is empty if there is none.
-type Rule<'p> = (Access, &'p str);
 
 impl AccessRules {
     /// Collects the declarations. `prefix` is that of the HTTP API, and `traces_path` the path for OTLP/HTTP.
@@ -163,47 +144,6 @@ impl AccessRules {
             .or_else(|| declared(&self.prefixed, below_prefix))
             .or_else(|| unrouted::in_reserved_area(method, path, below_prefix))
             .unwrap_or_else(|| (unrouted::on_api(method), ""))
-    }
-}
-
-impl<S: Sync> FromRequestParts<S> for IsOperator {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        let permissions = request.extensions.get::<Arc<Permissions>>();
-        Ok(Self(
-            permissions.is_none_or(|permissions| permissions.is_staff()),
-        ))
-    }
-}
-
-/// Returns the rule of the first route that matches a request.
-fn find<'p>(routes: &[Route], method: &Method, path: &'p str) -> Option<Rule<'p>> {
-    let mut routes = routes.iter().filter(|route| route.has_method(method));
-    routes.find_map(|route| Some((route.access, route.tenant_in(path)?)))
-}
-
-/// Returns the permissions for a request with this tenant in its path.
-pub(crate) fn permissions(access: Access, tenant: &str) -> RequiredAccess {
-    match access {
-        Access::Public | Access::Node => RequiredAccess::Public,
-        Access::TenantWriter => RequiredAccess::Tenant(Role::Write),
-        Access::TenantReader => RequiredAccess::Tenant(Role::Read),
-        Access::TenantAdmin => RequiredAccess::Tenant(Role::Admin),
-        Access::PathTenantReader => RequiredAccess::PathTenant(Role::Read, tenant.to_owned()),
-        Access::TenantOrStaff => {
-            // The handler decodes the id, too.
-            let tenant = percent_decode_str(tenant).decode_utf8_lossy();
-            RequiredAccess::TenantStatus(Some(tenant.into_owned()))
-        }
-        Access::SpanReader => RequiredAccess::Tenant(Role::Spans),
-        Access::MultiTenantSpanReader => RequiredAccess::SeveralTenants(Role::Spans),
-        Access::Viewer => RequiredAccess::OptionalTenant(Role::Read),
-        Access::ViewerOrStaff => RequiredAccess::TenantStatus(None),
-        Access::SpanViewer => RequiredAccess::OptionalTenant(Role::Spans),
-        Access::Monitoring => RequiredAccess::AllTenants(&[Role::Read, Role::Admin]),
-        Access::Staff => RequiredAccess::AllTenants(Role::STAFF),
-        Access::Admin => RequiredAccess::AllTenants(&[Role::Admin]),
     }
 }
 

@@ -16,9 +16,8 @@ use server::authentication::{IssuedToken, Role, hash_token, new_token};
 use server::{Access, Authentication};
 use settings::Secret;
 
-use crate::api_routes::ApiRoutes;
-use crate::openapi::errors::{API_OFF, NOT_JSON, STORE_FULL, UNKNOWN_TOKEN};
-use crate::openapi::operation::Operation;
+use crate::api_routes::errors::{API_OFF, NOT_JSON, STORE_FULL, UNKNOWN_TOKEN};
+use crate::api_routes::{ApiRoutes, Operation};
 use crate::operator_api::{CHANGE, OperatorApi, enabled};
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;

@@ -1,38 +1,20 @@
 //! Route tables for `/api/v1`. One declaration gives the router its handler, access control its rule, and OpenAPI its
 //! description.
+//!
+//! A table takes effect only if it is in [`OPERATIONS`](crate::openapi::OPERATIONS).
 
-use std::sync::LazyLock;
+pub(crate) mod errors;
+mod operation;
 
 use axum::Router;
 use axum::handler::Handler;
 
-use crate::openapi::operation::Operation;
-
-/// The operations of all modules, in the order of their types in the description. No others are served.
-pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
-    [
-        crate::openapi::api_routes().operations,
-        crate::discovery::api_routes().operations,
-        crate::ring_status::api_routes().operations,
-        crate::services_api::api_routes().operations,
-        crate::missing_service::api_routes().operations,
-        crate::web_pages::api_routes().operations,
-        crate::tenants::health_routes().operations,
-        crate::log_level::api_routes().operations,
-        crate::tenants::api_routes().operations,
-        crate::usage::api_routes().operations,
-        crate::accounts::api_routes().operations,
-        crate::delete_tenant::api_routes().operations,
-        crate::operator_api::api_routes().operations,
-        crate::backup::api_routes().operations,
-    ]
-    .concat()
-});
+pub(crate) use self::operation::{Errors, Operation, SchemaOf};
 
 /// The routes of a module, whose handlers share the state `S`.
 pub(crate) struct ApiRoutes<S> {
     pub(crate) router: Router<S>,
-    operations: Vec<Operation>,
+    pub(crate) operations: Vec<Operation>,
 }
 
 impl<S: Clone + Send + Sync + 'static> ApiRoutes<S> {

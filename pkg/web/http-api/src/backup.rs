@@ -13,9 +13,8 @@ use serde::Deserialize;
 use server::Access;
 
 use crate::accounts::role_of;
-use crate::api_routes::ApiRoutes;
-use crate::openapi::errors::{API_OFF, NOT_JSON, STORE_FULL, TOO_LARGE};
-use crate::openapi::operation::Operation;
+use crate::api_routes::errors::{API_OFF, NOT_JSON, STORE_FULL, TOO_LARGE};
+use crate::api_routes::{ApiRoutes, Operation};
 use crate::operator_api::{CHANGE, OperatorApi, enabled};
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;

@@ -15,7 +15,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse;
 use server::authentication::is_own_browser_form;
 
-use crate::access_rules::BROWSER_PAGES;
+use crate::web_pages::BROWSER_PAGES;
 
 /// Rejects requests with an `Origin` header. Browsers add it to requests that a web page makes, and
 /// the pages of this listener make none, except for the forms that change a tenant.

@@ -13,9 +13,8 @@ use model::TenantId;
 use server::Access;
 use telemetry::error_chain;
 
-use crate::api_routes::ApiRoutes;
-use crate::openapi::errors::NOT_JSON;
-use crate::openapi::operation::Operation;
+use crate::api_routes::errors::NOT_JSON;
+use crate::api_routes::{ApiRoutes, Operation};
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
 

@@ -9,9 +9,8 @@ use axum::extract::State;
 use axum::{Json, Router};
 use server::Access;
 
-use crate::api_routes::ApiRoutes;
+use crate::api_routes::{ApiRoutes, Operation};
 use crate::listener::{ListenerKind, OpenListener};
-use crate::openapi::operation::Operation;
 
 /// A random id of this process. It prevents mix-ups, and is no secret.
 static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(std::process::id()));

@@ -24,9 +24,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tracing::level_filters::LevelFilter;
 
-use crate::api_routes::ApiRoutes;
-use crate::openapi::errors::{NOT_JSON, OPEN_PORT};
-use crate::openapi::operation::Operation;
+use crate::api_routes::errors::{NOT_JSON, OPEN_PORT};
+use crate::api_routes::{ApiRoutes, Operation};
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
 use crate::tenants::Scope;

@@ -18,10 +18,9 @@ use server::Access;
 use server::authentication::{Permissions, Role};
 
 use self::diagnosis::DiagnosisInput;
-use crate::access_rules::IsOperator;
-use crate::api_routes::ApiRoutes;
-use crate::openapi::operation::Operation;
+use crate::api_routes::{ApiRoutes, Operation};
 use crate::rejection::Rejection;
+use crate::request_origin::IsOperator;
 use crate::services_api::Services;
 use crate::tenants::{Scope, Tenants, settings_of};
 

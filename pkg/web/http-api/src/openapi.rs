@@ -1,6 +1,8 @@
-//! The OpenAPI 3.1 description of the routes below `/api/v1`.
+//! The list of all routes below `/api/v1`, and their OpenAPI 3.1 description.
 //!
 //! Each module declares its routes as `ApiRoutes`. Their parameters and bodies come from the types that the handlers use.
+
+mod operation;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -15,15 +17,32 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 use server::Access;
 
-use self::operation::Operation;
-use crate::api_routes::{ApiRoutes, OPERATIONS};
+use crate::api_routes::{ApiRoutes, Operation};
 use crate::rejection::Rejection;
-
-pub(crate) mod errors;
-pub(crate) mod operation;
 
 /// The path of the description.
 const OPENAPI: &str = "/api/v1/openapi.json";
+
+/// The operations of all modules, in the order of their types in the description. No others are served.
+pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
+    [
+        api_routes().operations,
+        crate::discovery::api_routes().operations,
+        crate::ring_status::api_routes().operations,
+        crate::services_api::api_routes().operations,
+        crate::missing_service::api_routes().operations,
+        crate::web_pages::api_routes().operations,
+        crate::tenants::health_routes().operations,
+        crate::log_level::api_routes().operations,
+        crate::tenants::api_routes().operations,
+        crate::usage::api_routes().operations,
+        crate::accounts::api_routes().operations,
+        crate::delete_tenant::api_routes().operations,
+        crate::operator_api::api_routes().operations,
+        crate::backup::api_routes().operations,
+    ]
+    .concat()
+});
 
 /// The description as JSON.
 pub static DESCRIPTION: LazyLock<String> = LazyLock::new(describe);
@@ -47,7 +66,7 @@ pub fn with_description(routes: Router, api_prefix: &str) -> Router {
 }
 
 /// Declares the routes below `/api/v1`.
-pub(crate) fn api_routes() -> ApiRoutes<()> {
+fn api_routes() -> ApiRoutes<()> {
     ApiRoutes::new().route(
         Operation::new::<Map<String, Value>>(
             "getDescription",
@@ -92,7 +111,7 @@ fn describe() -> String {
         let methods = paths.entry(operation.full_path()).or_default();
         methods.insert(
             operation.method.to_lowercase(),
-            operation.describe(&mut schemas),
+            operation::describe(operation, &mut schemas),
         );
     }
     let mut description = json!({

@@ -23,13 +23,11 @@ use server::body_reader::BODY_READ_TIMEOUT;
 use server::{Access, read_body};
 use telemetry::error_chain;
 
-use crate::access_rules::IsOperator;
-use crate::api_routes::ApiRoutes;
-use crate::openapi::errors::{API_OFF, OTHER_VERSION, STORE_FULL, TOO_LARGE};
-use crate::openapi::operation::Operation;
+use crate::api_routes::errors::{API_OFF, OTHER_VERSION, STORE_FULL, TOO_LARGE};
+use crate::api_routes::{ApiRoutes, Operation};
 use crate::overrides_api::{RETRY_SECONDS, if_match};
 use crate::rejection::Rejection;
-use crate::request_origin::RequestOrigin;
+use crate::request_origin::{IsOperator, RequestOrigin};
 use crate::tenant_jobs::OPERATORS;
 use crate::tenants::Tenants;
 use crate::tenants::cardinality::trial_duration;

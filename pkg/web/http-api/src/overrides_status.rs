@@ -16,8 +16,8 @@ use serde_json::{Map, Value, json};
 use server::{Access, Route, RouteTable, Tenancy};
 use settings::Problems;
 
-use crate::access_rules::IsOperator;
 use crate::rejection::Rejection;
+use crate::request_origin::IsOperator;
 use crate::settings_view::SettingsView;
 
 /// The query of these pages.

@@ -1,4 +1,5 @@
-//! Identifies the sender of a request, for audit lines in the log and for the rights that it may pass on.
+//! Identifies the sender of a request: for audit lines in the log, for what it may see, and for the rights that it may
+//! pass on.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,6 +22,11 @@ pub(crate) struct RequestOrigin {
     /// The expiry of the client certificate, if that is the credential, in milliseconds since the Unix epoch.
     certificate_end_ms: Option<i64>,
 }
+
+/// Whether a request is from an operator or support, who may see files, destinations and nodes. Without
+/// authentication it is true, so ports that tenants share must not have the route.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IsOperator(pub(crate) bool);
 
 impl RequestOrigin {
     /// Returns the name of the credential, or `none` without authentication.
@@ -76,6 +82,17 @@ impl<S: Sync> FromRequestParts<S> for RequestOrigin {
             access: parts.extensions.get::<Arc<Permissions>>().cloned(),
             peer: parts.extensions.get::<PeerAddress>().copied(),
         })
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for IsOperator {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        let permissions = request.extensions.get::<Arc<Permissions>>();
+        Ok(Self(
+            permissions.is_none_or(|permissions| permissions.is_staff()),
+        ))
     }
 }
 

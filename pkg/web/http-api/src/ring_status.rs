@@ -20,11 +20,10 @@ use serde::Deserialize;
 use server::{Access, RouteTable};
 
 pub use self::problems::own_problems;
-use crate::api_routes::ApiRoutes;
-use crate::openapi::operation::Operation;
+use crate::api_routes::{ApiRoutes, Operation};
+use crate::html::html_page;
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
-use crate::web_pages::html_page;
 
 /// The number of large tenants that are listed.
 const MAX_TENANTS: usize = 64;

@@ -20,8 +20,7 @@ use serde::{Deserialize, Serialize};
 use server::tenancy::TenantError;
 use server::{Access, Tenancy};
 
-use crate::api_routes::ApiRoutes;
-use crate::openapi::operation::Operation;
+use crate::api_routes::{ApiRoutes, Operation};
 use crate::rejection::Rejection;
 
 /// Timeout for other nodes, so that a page appears within a second.

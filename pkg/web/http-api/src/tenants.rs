@@ -41,12 +41,11 @@ use self::cardinality::CardinalityQuery;
 use self::merge_nodes::{MergedTenant, NodeTenantStatus};
 use self::pagination::{Sort, parse_position, select_page};
 use self::tenant_status::SortKeysRequest;
-use crate::access_rules::IsOperator;
-use crate::api_routes::ApiRoutes;
+use crate::api_routes::errors::UNKNOWN_TENANT;
+use crate::api_routes::{ApiRoutes, Operation};
 use crate::attention::{self, AttentionQuery};
-use crate::openapi::errors::UNKNOWN_TENANT;
-use crate::openapi::operation::Operation;
 use crate::rejection::Rejection;
+use crate::request_origin::IsOperator;
 use crate::settings_view::SettingsView;
 
 pub(crate) use self::own_status::restrict_to_tenant;

@@ -13,12 +13,11 @@ use serde::Deserialize;
 use server::Access;
 use telemetry::error_chain;
 
-use crate::access_rules::IsOperator;
-use crate::api_routes::ApiRoutes;
-use crate::openapi::errors::API_OFF;
-use crate::openapi::operation::Operation;
+use crate::api_routes::errors::API_OFF;
+use crate::api_routes::{ApiRoutes, Operation};
 use crate::operator_api::OperatorApi;
 use crate::rejection::Rejection;
+use crate::request_origin::IsOperator;
 
 /// The query of a tenant's report.
 #[derive(Debug, Default, Deserialize, JsonSchema)]

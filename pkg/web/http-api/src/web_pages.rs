@@ -10,17 +10,17 @@ mod span_pages;
 mod start_page;
 mod viewer;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use api::receivers::ReceiversResponse;
 use api::services::ServicesResponse;
 use api::usage::TenantUsageResponse;
 use axum::extract::{Path, Query, State};
-use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, StatusCode};
-use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::http::{HeaderMap, Method, StatusCode};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use deletion::TenantDeletionService;
@@ -30,6 +30,7 @@ use overrides::Overrides;
 use query_api::span_queries::SpanQueries;
 use ring::Ring;
 use serde::Deserialize;
+use server::authentication::BrowserPages;
 use server::{Access, Route, RouteTable, Tenancy, gzip};
 use telemetry::Expected as _;
 use ui::map::MapOptions;
@@ -37,16 +38,16 @@ use ui::{Frame, SpanAccess, assets};
 
 pub use self::denied::explain_denials;
 use self::viewer::Viewer;
-use crate::access_rules::IsOperator;
-use crate::api_routes::ApiRoutes;
+use crate::api_routes::{ApiRoutes, Operation};
+use crate::html::{html_page, with_security_headers};
 use crate::listener::OpenListener;
 use crate::missing_service::{MissingQuery, MissingServices};
-use crate::openapi::operation::Operation;
 use crate::operator_api::OperatorApi;
 use crate::overrides_api::OverridesApi;
 use crate::rejection::Rejection;
-use crate::request_origin::RequestOrigin;
+use crate::request_origin::{IsOperator, RequestOrigin};
 use crate::ring_status;
+use crate::route_access::find;
 use crate::services_api::{ServiceQuery, Services};
 use crate::tenants::cardinality::CardinalityQuery;
 use crate::tenants::{ListQuery, Tenants, restrict_to_tenant};
@@ -59,6 +60,17 @@ const ROW_BYTES: usize = 1_000;
 
 /// The estimated copies of a name while a page is rendered: in texts, tooltips and links.
 const NAME_COPIES: usize = 16;
+
+/// The routes of all pages. A `POST` is a form, which a signed-in browser may send.
+pub(crate) static PAGES: LazyLock<Vec<Route>> =
+    LazyLock::new(|| [tenant_pages().routes, operator_pages().routes].concat());
+
+/// The pages for browsers, on the HTTP API and on the admin listener.
+pub const BROWSER_PAGES: BrowserPages = BrowserPages {
+    has: |path| find(&PAGES, &Method::GET, path).is_some(),
+    has_form: |path| find(&PAGES, &Method::POST, path).is_some(),
+    sign_in: |next, problem| html_page(ui::session::login_page(next, problem)),
+};
 
 /// The data for the pages, and what the viewer may see.
 #[derive(Clone, Debug)]
@@ -127,11 +139,6 @@ impl Ui {
             .merge(of_all_tenants)
             .with_state(self)
     }
-}
-
-/// Declares the pages. A `POST` is a form, which a signed-in browser may send.
-pub(crate) fn declared_routes() -> Vec<Route> {
-    [tenant_pages().routes, operator_pages().routes].concat()
 }
 
 fn tenant_pages() -> RouteTable<Ui> {
@@ -208,22 +215,6 @@ pub fn asset_routes() -> Router {
 /// Declares the route of the assets, which the sign-in form needs, too.
 pub(crate) fn asset_table() -> RouteTable<()> {
     RouteTable::default().get("/ui/{file}", Access::Public, asset)
-}
-
-/// Adds security headers to a page.
-fn with_security_headers(page: impl IntoResponse) -> Response {
-    const NO_SNIFF: (HeaderName, &str) =
-        (HeaderName::from_static("x-content-type-options"), "nosniff");
-    const NO_REFERRER: (HeaderName, &str) =
-        (HeaderName::from_static("referrer-policy"), "same-origin");
-    let policy = (CONTENT_SECURITY_POLICY, assets::CONTENT_SECURITY_POLICY);
-    let fresh = (CACHE_CONTROL, "no-store");
-    ([policy, NO_SNIFF, NO_REFERRER, fresh], page).into_response()
-}
-
-/// Returns a short page with security headers.
-pub fn html_page(page: String) -> Response {
-    with_security_headers(Html(page))
 }
 
 /// Returns an error page.

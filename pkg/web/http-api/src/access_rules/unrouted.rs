@@ -8,8 +8,8 @@ use node::cluster::NODE_SCRAPE_PREFIX;
 use node::readiness::GRPC_HEALTH;
 use server::{Access, Route};
 
-use super::{Rule, find};
 use crate::listener::ListenerKind;
+use crate::route_access::{Rule, find};
 
 /// The beginnings of paths that are reserved for queries of spans, with or without the prefix of the API.
 const SPAN_AREAS: [&str; 8] = [

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use super::merge_nodes::merge_survey;
 use super::processor_trial::TrialRequest;
 use super::{Scope, Tenants, cardinality_response};
-use crate::access_rules::IsOperator;
 use crate::rejection::Rejection;
+use crate::request_origin::IsOperator;
 use crate::tenant_jobs::OPERATORS;
 use api::tenants::{CardinalityResponse, MissingNode};
 

@@ -26,9 +26,9 @@ use super::Tenants;
 use super::cardinality::{MAX_TRIAL_DURATION, SurveyRequest};
 use super::merge_nodes::merge_survey;
 use super::processor_trial::{TRIAL, TRIAL_MARGIN, add_summary, finish};
-use crate::access_rules::IsOperator;
 use crate::attention::limits::{LIMITS, Proposal};
 use crate::rejection::Rejection;
+use crate::request_origin::IsOperator;
 use crate::tenant_jobs::OPERATORS;
 
 /// Asks for a trial of other settings.

@@ -17,8 +17,9 @@ use serde::Deserialize;
 use ui::Frame;
 
 use super::settings_form::{disabled, read_form};
-use super::{Ui, html_page, problem, viewer};
+use super::{Ui, problem, viewer};
 use crate::delete_tenant::log_and_delete;
+use crate::html::html_page;
 use crate::rejection::Rejection;
 use crate::request_origin::RequestOrigin;
 

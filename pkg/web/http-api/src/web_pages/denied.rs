@@ -10,8 +10,8 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse as _, Response};
 use server::authentication::SignedIn;
 
-use super::html_page;
-use crate::access_rules::BROWSER_PAGES;
+use super::BROWSER_PAGES;
+use crate::html::html_page;
 
 /// The longest reason that is shown, in bytes.
 const MAX_REASON_BYTES: usize = 1_024;

@@ -20,12 +20,12 @@ use ui::change_settings::{Input, Outcome, own};
 use super::account_form::Fields;
 use super::settings_form::{STORE_TIMEOUT, SavedQuery, merge_patch, parse_input, read_form};
 use super::viewer::Viewer;
-use super::{Ui, html_page, problem};
-use crate::access_rules::IsOperator;
+use super::{Ui, problem};
+use crate::html::html_page;
 use crate::operator_api::{OperatorApi, PREVIEW_DURATION};
 use crate::overrides_api::{OverridesApi, log_change};
 use crate::rejection::Rejection;
-use crate::request_origin::RequestOrigin;
+use crate::request_origin::{IsOperator, RequestOrigin};
 use crate::tenants::Tenants;
 
 /// Declares the pages and their forms.

@@ -27,7 +27,8 @@ use ui::query::{Outcome, Problem, Request};
 
 use self::query_results::FoundTraces;
 use super::viewer::Viewer;
-use super::{Ui, html_page, problem};
+use super::{Ui, problem};
+use crate::html::html_page;
 
 /// The time range if the URL has none.
 const DEFAULT_SINCE: &str = "15m";

@@ -15,7 +15,8 @@ use overrides::Processor;
 use server::authentication::{AllowedTenants, Permissions, Role, SignedIn};
 use ui::{Frame, SpanAccess};
 
-use super::{Ui, html_page, problem, render};
+use super::{Ui, problem, render};
+use crate::html::html_page;
 use crate::services_api::EnvironmentQuery;
 use crate::tenants::ListQuery;
 
