@@ -1,7 +1,7 @@
 //! The JSON API and the web pages, with one module for each API. `pkg/web/api` has their types, and
 //! `pkg/web/ui` their HTML.
 //!
-//! Start with [`access_rules`], which collects the routes of each listener. [`tenant_jobs`] runs the
+//! Start with [`access_rules`], which collects the routes of each listener. [`job_middleware`] runs the
 //! requests as jobs. In a cluster, [`node_service`] gives other nodes this node's part of a response.
 
 pub mod access_rules;
@@ -10,6 +10,7 @@ pub mod cross_site_protection;
 pub mod delete_tenant;
 pub mod discovery;
 pub mod generator_commands;
+pub mod job_middleware;
 pub mod listener;
 pub mod log_level;
 pub mod missing_service;

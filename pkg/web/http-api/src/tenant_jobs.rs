@@ -1,24 +1,12 @@
-//! Middleware that runs each request of a tenant as a job, and the metrics of the scheduler.
-//!
-//! The access rules say which requests belong to a tenant. So a new route is limited without further code.
+//! The metrics and log lines about jobs that the scheduler stops, and the name under which the jobs of operators run.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use axum::extract::Request;
-use axum::middleware::{Next, from_fn};
-use model::TenantId;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use scheduler::{JobClass, Scheduler, StopObserver, Stopped};
-use server::Tenancy;
-use server::authentication::{RequiredAccess, Role};
-use server::request_job::{rejection, respond_in_job};
+use scheduler::{StopObserver, Stopped};
 use telemetry::{LogThrottle, MetricsRegistry};
-
-use crate::access_rules::AccessRules;
-use crate::listener::ListenerKind;
 
 /// Minimum interval between log lines about stopped jobs.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -26,109 +14,11 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Takes the place of a tenant for the jobs of operators. No tenant id has a space.
 pub const OPERATORS: &str = "all operators";
 
-/// A status page. It has to work under overload, and outlasts the longest trial of a processor.
-const STATUS_PAGE: JobClass = JobClass {
-    name: "status-page",
-    time_limit: Duration::from_secs(360),
-    niceness: 0,
-    ..JobClass::REQUEST
-};
-
-/// Decides which requests are jobs.
-#[derive(Debug)]
-pub struct TenantJobs {
-    /// Runs the jobs.
-    pub scheduler: Scheduler,
-    /// Finds the tenant of a request.
-    pub tenancy: Tenancy,
-    /// The access of each route.
-    pub rules: Arc<AccessRules>,
-    /// The limits of requests to the query API.
-    pub queries: JobClass,
-}
-
 /// Counts and logs the jobs that exceed a limit.
 #[derive(Debug)]
 pub struct JobMetrics {
     stopped: Family<[(&'static str, &'static str); 2], Counter>,
     log: LogThrottle,
-}
-
-impl TenantJobs {
-    /// Wraps the routes of a listener. Access control has to come before, because it can add the tenant.
-    pub fn wrap(self, kind: ListenerKind, routes: Router) -> Router {
-        if !matches!(
-            kind,
-            ListenerKind::Api | ListenerKind::Admin | ListenerKind::Internal
-        ) {
-            return routes;
-        }
-        let jobs = Arc::new(self);
-        routes.layer(from_fn(move |request: Request, next: Next| {
-            let (job, scheduler) = (jobs.job_for(kind, &request), jobs.scheduler.clone());
-            async move {
-                let Some((tenant, class)) = job else {
-                    return next.run(request).await;
-                };
-                let headers = request.headers().clone();
-                let response =
-                    respond_in_job(&scheduler, tenant.as_str(), class, next.run(request));
-                response
-                    .await
-                    .unwrap_or_else(|reason| rejection(reason, &headers))
-            }
-        }))
-    }
-
-    /// Returns the tenant that is charged for a request, and the limits; `None` if the request is not a job.
-    fn job_for(&self, kind: ListenerKind, request: &Request) -> Option<(String, JobClass)> {
-        let (uri, headers) = (request.uri(), request.headers());
-        // A scrape starts its own job, on the tenant's home.
-        if uri.path().strip_prefix(&self.rules.prefix) == Some("/metrics/generated") {
-            return None;
-        }
-        // Without authentication, tenants can open some status pages. They must not fill the admin listener's queue.
-        let operators = if kind == ListenerKind::Admin {
-            OPERATORS
-        } else {
-            "operators on the API"
-        };
-        let kind = match kind {
-            // Operators see the same pages about a tenant as the tenant does. Their commands are not limited.
-            ListenerKind::Admin if request.method().is_safe() => ListenerKind::Api,
-            other => other,
-        };
-        let required = self.rules.required(kind, request.method(), uri.path());
-        let class = match required.for_credential(request.extensions().get()) {
-            RequiredAccess::AllTenants([Role::Admin, ..]) if kind == ListenerKind::Api => {
-                return Some((operators.to_owned(), STATUS_PAGE));
-            }
-            RequiredAccess::Public
-            | RequiredAccess::AllTenants(_)
-            | RequiredAccess::TenantStatus(_)
-            | RequiredAccess::Tenant(Role::Write) => return None,
-            RequiredAccess::PathTenant(_, tenant) => {
-                // The handler can accept an id that is percent-encoded here.
-                let tenant = TenantId::parse(&tenant).unwrap_or_else(|_| TenantId::single());
-                return Some((tenant.to_string(), JobClass::REQUEST));
-            }
-            RequiredAccess::SeveralTenants(_) | RequiredAccess::Tenant(Role::Spans) => self.queries,
-            RequiredAccess::Tenant(_) | RequiredAccess::OptionalTenant(_) => JobClass {
-                // A page outlasts its queries, so that it can show their errors.
-                time_limit: JobClass::REQUEST
-                    .time_limit
-                    .max(self.queries.time_limit.saturating_mul(2)),
-                ..JobClass::REQUEST
-            },
-        };
-        let named = self.tenancy.several(uri, headers).unwrap_or_default();
-        let tenant = named
-            .into_iter()
-            .next()
-            .or_else(|| self.tenancy.tenant(headers).ok());
-        // Requests without a valid tenant share one set of limits.
-        Some((tenant.unwrap_or_else(TenantId::single).to_string(), class))
-    }
 }
 
 impl JobMetrics {
