@@ -34,7 +34,6 @@ mod api_routes;
 mod attention;
 pub mod backup;
 mod html;
-mod kafka_status;
 mod rejection;
 mod request_origin;
 mod route_access;

@@ -9,13 +9,13 @@ use server::request_job::status_of;
 use server::{DeclaredRouter, NodeAuthentication};
 use tonic::Status;
 
-use crate::attention::ATTENTION;
-use crate::kafka_status::KAFKA;
 use crate::log_level::{LOG_LEVELS, LogLevels};
 use crate::services_api::{ACTIVITY, INSPECT, Services};
 use crate::tenant_jobs::OPERATORS;
+use crate::tenants::attention_list::ATTENTION;
 use crate::tenants::cardinality::SURVEY_SERIES;
 use crate::tenants::change_preview::COMPARE_SETTINGS;
+use crate::tenants::kafka_status::KAFKA;
 use crate::tenants::processor_trial::TRY_PROCESSOR;
 use crate::tenants::{STANDINGS, STATUSES, Tenants};
 

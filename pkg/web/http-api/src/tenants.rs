@@ -1,9 +1,11 @@
 //! `/api/v1/tenants`: the series, rates and backlog of each tenant, and the cardinality of its
-//! labels.
+//! labels. `/api/v1/attention` and `/api/v1/kafka` read the same components.
 
+pub(crate) mod attention_list;
 pub(crate) mod cardinality;
 mod cardinality_response;
 pub(crate) mod change_preview;
+pub(crate) mod kafka_status;
 mod known_tenants;
 mod merge_nodes;
 mod own_status;
@@ -37,13 +39,13 @@ use scheduler::Scheduler;
 use serde::Deserialize;
 use server::Access;
 
+use self::attention_list::AttentionQuery;
 use self::cardinality::CardinalityQuery;
 use self::merge_nodes::{MergedTenant, NodeTenantStatus};
 use self::pagination::{Sort, parse_position, select_page};
 use self::tenant_status::SortKeysRequest;
 use crate::api_routes::errors::UNKNOWN_TENANT;
 use crate::api_routes::{ApiRoutes, Operation};
-use crate::attention::{self, AttentionQuery};
 use crate::rejection::Rejection;
 use crate::request_origin::IsOperator;
 use crate::settings_view::SettingsView;
@@ -86,7 +88,7 @@ pub struct Tenants {
     /// `None` until [`Self::with_guard`].
     guard: Option<Arc<TenantGuard>>,
     /// `None` until [`Self::with_process`].
-    pub(crate) process: Option<Arc<ProcessState>>,
+    process: Option<Arc<ProcessState>>,
     /// The status of the Kafka receiver, which writes it; `None` without one.
     pub kafka: tokio::sync::watch::Sender<Option<api::kafka::KafkaReader>>,
 }
@@ -182,7 +184,7 @@ impl Tenants {
     }
 
     /// Returns the cluster if there is one and the response should cover it.
-    pub(crate) fn cluster_of(&self, scope: Scope) -> Option<&Cluster> {
+    fn cluster_of(&self, scope: Scope) -> Option<&Cluster> {
         self.cluster.as_ref().filter(|_| scope == Scope::Cluster)
     }
 
@@ -302,7 +304,7 @@ pub(crate) fn health_routes() -> ApiRoutes<Tenants> {
                 "Tenants and nodes that need attention",
             )
             .query::<AttentionQuery>(),
-            attention::list,
+            attention_list::list,
         )
         .route(
             Operation::new::<KafkaResponse>(
@@ -311,7 +313,7 @@ pub(crate) fn health_routes() -> ApiRoutes<Tenants> {
                 Access::Staff,
                 "Lag and problems of reading from Kafka",
             ),
-            crate::kafka_status::show,
+            kafka_status::show,
         )
 }
 

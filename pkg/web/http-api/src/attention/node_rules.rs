@@ -11,7 +11,7 @@ const HIGH_LOAD: f64 = 0.9;
 const NAMED_TENANTS: usize = 10;
 
 /// Returns the problems that gossip shows.
-pub(super) fn items(ring: &RingResponse) -> Vec<AttentionItem> {
+pub(crate) fn items(ring: &RingResponse) -> Vec<AttentionItem> {
     let mut items: Vec<_> = ring
         .problems
         .iter()
@@ -40,7 +40,7 @@ pub(super) fn items(ring: &RingResponse) -> Vec<AttentionItem> {
 }
 
 /// Returns an item if samples wait in memory for the disk. `node` is empty outside a cluster.
-pub(super) fn disk(node: &str, unwritten_samples: u64) -> Option<AttentionItem> {
+pub(crate) fn disk(node: &str, unwritten_samples: u64) -> Option<AttentionItem> {
     let node = if node.is_empty() { "this node" } else { node };
     let text = format!("{node} cannot write samples to its disk; free space below storage.path");
     (unwritten_samples > 0).then(|| item(text, 1.0))
@@ -48,7 +48,7 @@ pub(super) fn disk(node: &str, unwritten_samples: u64) -> Option<AttentionItem> 
 
 /// Returns the item for a node of a cluster without `memberlist.installation`. The text does not name the node, so
 /// that the items of all nodes merge.
-pub(super) fn missing_installation(node: &str) -> AttentionItem {
+pub(crate) fn missing_installation(node: &str) -> AttentionItem {
     let text = "memberlist.installation is not set, so this cluster can split in two for good after a full stop. \
                 Choose one name for all nodes, set it there or in SPANMILL_INSTALLATION, and restart one node at a time.";
     AttentionItem {
@@ -59,7 +59,7 @@ pub(super) fn missing_installation(node: &str) -> AttentionItem {
 }
 
 /// Returns an item if the store lacks changes of these tenants.
-pub(super) fn reverted_store(tenants: &[TenantId]) -> Option<AttentionItem> {
+pub(crate) fn reverted_store(tenants: &[TenantId]) -> Option<AttentionItem> {
     let names = Vec::from_iter(tenants.iter().take(NAMED_TENANTS).map(TenantId::as_str));
     let text = format!(
         "The store for overrides went back, so revoked tokens may be valid again. Import a newer backup, or repeat \

@@ -23,7 +23,7 @@ pub struct ProcessState {
 
 impl ProcessState {
     /// Returns the items. `node` is empty outside a cluster.
-    pub(super) fn items(&self, node: &str) -> Vec<AttentionItem> {
+    pub(crate) fn items(&self, node: &str) -> Vec<AttentionItem> {
         let item = |kind, weight, text| AttentionItem {
             kind,
             subject: node.to_owned(),

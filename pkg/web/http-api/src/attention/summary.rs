@@ -25,7 +25,7 @@ struct Group {
 }
 
 impl Summary {
-    pub(super) fn extend(&mut self, items: impl IntoIterator<Item = AttentionItem>) {
+    pub(crate) fn extend(&mut self, items: impl IntoIterator<Item = AttentionItem>) {
         for item in items {
             let group = self.groups.entry(item.kind).or_default();
             group.tenants.extend(item.tenant.clone());
@@ -33,20 +33,20 @@ impl Summary {
         }
     }
 
-    pub(super) fn add_findings(&mut self, tenant: String, rules: RuleFindings) {
+    pub(crate) fn add_findings(&mut self, tenant: String, rules: RuleFindings) {
         if rules != RuleFindings::default() {
             self.rules.entry(tenant).or_default().merge(rules);
         }
     }
 
     /// Turns the findings into items.
-    pub(super) fn list_harmful_rules(&mut self) {
+    pub(crate) fn list_harmful_rules(&mut self) {
         for (tenant, rules) in std::mem::take(&mut self.rules) {
             self.extend(rules.items(&tenant));
         }
     }
 
-    pub(super) fn merge(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
         for (tenant, rules) in other.rules {
             self.add_findings(tenant, rules);
         }
@@ -59,7 +59,7 @@ impl Summary {
     }
 
     /// Keeps the `limit` most important items of one kind, or of each.
-    pub(super) fn select(&mut self, only: Option<AttentionKind>, limit: usize) {
+    pub(crate) fn select(&mut self, only: Option<AttentionKind>, limit: usize) {
         self.groups
             .retain(|kind, _| only.is_none_or(|only| only == *kind));
         for group in self.groups.values_mut() {
@@ -69,7 +69,7 @@ impl Summary {
         }
     }
 
-    pub(super) fn into_groups(self) -> Vec<AttentionGroup> {
+    pub(crate) fn into_groups(self) -> Vec<AttentionGroup> {
         let groups = self.groups.into_iter().map(|(kind, group)| AttentionGroup {
             kind,
             tenants: group.tenants.len() as u64,

@@ -1,4 +1,7 @@
+use std::time::Duration;
+
 use api::attention::AttentionKind::{AtLimit, Destination, Discards};
+use api::attention::{AttentionItem, AttentionKind};
 use api::condition::{DeliveryState, LimitState};
 use api::tenants::{
     CountAndLimit, DestinationError, DestinationSummary, LimitedLabel, RemoteWriteSummary,
@@ -10,6 +13,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::tenant_rules::Recent;
 use super::*;
+use crate::tenants::attention_list::AttentionQuery;
 
 fn kinds(status: &TenantResponse, recent: &Recent) -> Vec<AttentionKind> {
     let items = tenant_rules::items(status, recent);

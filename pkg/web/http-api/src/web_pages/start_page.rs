@@ -9,8 +9,8 @@ use tokio::time::timeout;
 
 use super::viewer::{self, NOTICE_TIMEOUT, Viewer};
 use super::{MapQuery, Ui, map, problem, render};
-use crate::attention::AttentionQuery;
 use crate::tenants::ListQuery;
+use crate::tenants::attention_list::AttentionQuery;
 
 /// The number of tenants whose maps the attention list links to.
 const LARGEST_TENANTS: usize = 12;

@@ -9,7 +9,7 @@ use axum::extract::State;
 use node::cluster::{gather, merge_responses};
 use node::rpc::{Audience, Call, NodeMethod};
 
-use crate::tenants::{Scope, Tenants};
+use super::{Scope, Tenants};
 
 /// Asks for the status of a reader.
 pub(crate) const KAFKA: Call<(), Option<KafkaReader>> =
@@ -40,12 +40,12 @@ impl Tenants {
     }
 }
 
-pub(crate) async fn show(State(tenants): State<Tenants>) -> Json<KafkaResponse> {
+pub(super) async fn show(State(tenants): State<Tenants>) -> Json<KafkaResponse> {
     Json(tenants.kafka_status().await)
 }
 
 /// Returns the problems of a reader, and its partition with the most lag if that is high.
-pub(crate) fn attention_items(reader: &KafkaReader) -> Vec<AttentionItem> {
+pub(super) fn attention_items(reader: &KafkaReader) -> Vec<AttentionItem> {
     let slowest = reader.partitions.iter().max_by_key(|lag| lag.lag_seconds);
     let lag = slowest
         .filter(|lag| lag.lag_seconds >= HIGH_LAG_SECONDS)
