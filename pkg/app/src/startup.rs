@@ -107,7 +107,7 @@ fn begin_joining(
             let senders = distributor.rejected_spans().into_iter();
             let of_tokens = authentication
                 .iter()
-                .flat_map(|it| http_api::accounts::token_use::tenants_to_report(it, None));
+                .flat_map(|it| http_api::issued_tokens::tenants_to_report(it, None));
             senders.map(|(tenant, _)| tenant).chain(of_tokens).collect()
         };
         cluster.directory.keep_announcing(

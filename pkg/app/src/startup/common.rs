@@ -78,10 +78,13 @@ impl<'a> Common<'a> {
             .map_err(StartError::UserOverrides)?;
 
         if let Some(authentication) = &authentication {
-            http_api::accounts::accept_tokens(&stored_layers.accounts(), authentication.clone());
+            http_api::issued_tokens::accept_tokens(
+                &stored_layers.accounts(),
+                authentication.clone(),
+            );
             if let Some(operator) = &stored_layers.operator {
                 let authentication = authentication.clone();
-                let own = move || http_api::accounts::token_use::last_uses(&authentication);
+                let own = move || http_api::issued_tokens::last_uses(&authentication);
                 operator.save_last_uses(own, shutdown);
             }
         }

@@ -12,12 +12,11 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use server::Access;
 
-use crate::accounts::role_of;
 use crate::api_routes::errors::{API_OFF, NOT_JSON, STORE_FULL, TOO_LARGE};
 use crate::api_routes::{ApiRoutes, Operation};
 use crate::operator_api::{CHANGE, OperatorApi, enabled};
 use crate::rejection::Rejection;
-use crate::request_origin::RequestOrigin;
+use crate::request_origin::{RequestOrigin, role_of};
 use crate::tenant_jobs::OPERATORS;
 
 /// Maximum length of a part in bytes. The usage of 100,000 tenants in a month has about 100 MB.

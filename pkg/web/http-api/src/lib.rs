@@ -5,11 +5,11 @@
 //! requests as jobs. In a cluster, [`node_service`] gives other nodes this node's part of a response.
 
 pub mod access_rules;
-pub mod accounts;
 pub mod cross_site_protection;
 pub mod delete_tenant;
 pub mod discovery;
 pub mod generator_commands;
+pub mod issued_tokens;
 pub mod job_middleware;
 pub mod listener;
 pub mod log_level;
@@ -37,4 +37,3 @@ mod html;
 mod rejection;
 mod request_origin;
 mod route_access;
-mod usage;

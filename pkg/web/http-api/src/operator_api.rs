@@ -1,5 +1,8 @@
 //! `/api/v1/tenants/{tenant}/overrides`: the API through which operators change the settings of any tenant.
-//! On the admin listener, and with authentication also on the HTTP API.
+//! Its modules add accounts and usage. On the admin listener, and with authentication also on the HTTP API.
+
+pub(crate) mod accounts;
+pub(crate) mod usage;
 
 use std::time::Duration;
 
@@ -73,8 +76,8 @@ struct ChangeQuery {
 pub fn routes(api: Option<OperatorApi>) -> Router {
     api_routes()
         .router
-        .merge(crate::accounts::api_routes().router)
-        .merge(crate::usage::api_routes().router)
+        .merge(accounts::api_routes().router)
+        .merge(usage::api_routes().router)
         .layer(axum::middleware::map_response(add_retry_after))
         .with_state(api)
 }

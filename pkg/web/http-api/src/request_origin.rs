@@ -12,8 +12,6 @@ use overrides::{Attribution, TenantRights, UserOverridesError};
 use server::PeerAddress;
 use server::authentication::{PeerIdentity, Permissions, Role, SignedIn};
 
-use crate::accounts::role_of;
-
 /// The sender of a request. Handlers take it as an argument.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestOrigin {
@@ -93,6 +91,16 @@ impl<S: Sync> FromRequestParts<S> for IsOperator {
         Ok(Self(
             permissions.is_none_or(|permissions| permissions.is_staff()),
         ))
+    }
+}
+
+/// Returns the role in access control for the role of a token.
+pub(crate) fn role_of(role: TokenRole) -> Role {
+    match role {
+        TokenRole::Write => Role::Write,
+        TokenRole::Read => Role::Read,
+        TokenRole::Admin => Role::Admin,
+        TokenRole::Spans => Role::Spans,
     }
 }
 

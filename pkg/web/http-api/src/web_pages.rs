@@ -43,6 +43,7 @@ use crate::html::{html_page, with_security_headers};
 use crate::listener::OpenListener;
 use crate::missing_service::{MissingQuery, MissingServices};
 use crate::operator_api::OperatorApi;
+use crate::operator_api::usage::{PageQuery, UsageQuery};
 use crate::overrides_api::OverridesApi;
 use crate::rejection::Rejection;
 use crate::request_origin::{IsOperator, RequestOrigin};
@@ -330,11 +331,7 @@ async fn choose_tenant(State(ui): State<Ui>, request: Parts) -> Response {
     viewer::choice(&ui, &request, "/").await
 }
 
-async fn usage(
-    State(ui): State<Ui>,
-    Query(query): Query<crate::usage::PageQuery>,
-    request: Parts,
-) -> Response {
+async fn usage(State(ui): State<Ui>, Query(query): Query<PageQuery>, request: Parts) -> Response {
     let frame = viewer::frame(&ui, &request);
     match query.report(ui.operator_api.as_ref()).await {
         Ok((report, view)) => render(&request.headers, ui::usage::page(&frame, &report, &view)),
@@ -422,10 +419,7 @@ async fn tenant(
 
 /// Returns a tenant's usage in this month; `None` if usage is not stored.
 async fn month(ui: &Ui, viewer: &Viewer) -> Option<Result<TenantUsageResponse, String>> {
-    let (api, query) = (
-        ui.operator_api.as_ref()?,
-        crate::usage::UsageQuery::default(),
-    );
+    let (api, query) = (ui.operator_api.as_ref()?, UsageQuery::default());
     let days = tokio::time::timeout(
         settings_form::STORE_TIMEOUT,
         query.days(Some(api), &viewer.tenant, false),

@@ -11,9 +11,9 @@ use model::TenantId;
 use server::Authentication;
 
 use super::{ListQuery, Scope, Tenants};
-use crate::accounts::token_use;
 use crate::attention::merge_items;
 use crate::attention::tenant_rules::condition;
+use crate::issued_tokens;
 
 /// Timeout for other nodes to say whether a tenant sends spans. A node that hangs must not hold up a change.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ impl Tenants {
     pub(crate) fn token_items(&self, tenant: Option<&TenantId>) -> Vec<AttentionItem> {
         let authentication = self.authentication();
         authentication
-            .map(|it| token_use::items(it, tenant))
+            .map(|it| issued_tokens::items(it, tenant))
             .unwrap_or_default()
     }
 

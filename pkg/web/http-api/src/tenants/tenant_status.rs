@@ -11,9 +11,9 @@ use remote_write::TenantStatus;
 use super::Tenants;
 use super::merge_nodes::NodeTenantStatus;
 use super::pagination::Sort;
-use crate::accounts::token_use;
 use crate::attention::harmful_rules::RuleFindings;
 use crate::attention::tenant_rules::{self, Recent};
+use crate::issued_tokens;
 use api::tenants::{
     CountAndLimit, DestinationError, DestinationSummary, DiscardedSpans, LimitedLabel,
     RejectedRequests, RemoteWriteSummary, TenantResponse, TotalAndRate,
@@ -167,7 +167,7 @@ impl Tenants {
             && totals.is_none()
             && remote_write.is_none()
             && authentication
-                .is_none_or(|it| token_use::tenants_to_report(it, Some(tenant)).is_empty())
+                .is_none_or(|it| issued_tokens::tenants_to_report(it, Some(tenant)).is_empty())
         {
             return None;
         }
@@ -199,7 +199,7 @@ impl Tenants {
         }
         response.attention = tenant_rules::items(&response, &recent);
         response.attention.extend(self.token_items(Some(tenant)));
-        let expired = authentication.and_then(|it| token_use::rejected_requests(it, tenant));
+        let expired = authentication.and_then(|it| issued_tokens::rejected_requests(it, tenant));
         response.rejected_requests.extend(expired);
         Some(NodeTenantStatus {
             status: response,

@@ -1,20 +1,24 @@
 use std::time::Duration;
 
-use api::accounts::{CreateRequest, IssueRequest, RevokeRequest, RotateRequest, StateRequest};
+use api::accounts::{
+    CreateRequest, IssueRequest, RevokeRequest, RotateRequest, StateRequest, TokenRole,
+};
 use axum::Router;
 use axum::body::Body;
 use axum::routing::post;
 use lifecycle::{Shutdown, TaskGroup};
 use model::Clock;
 use overrides::{
-    Attribution, OperatorChange, Overrides, OverridesConfig, OverridesMetrics, StoredLayers,
-    StoredLayersDependencies, TenantConfig,
+    AccountChange, Attribution, OperatorChange, Overrides, OverridesConfig, OverridesMetrics,
+    StoredLayers, StoredLayersDependencies, TenantConfig,
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{from_value, json};
-use server::authentication::{AuthenticationMetrics, CredentialConfig, RequiredAccess};
+use server::authentication::{
+    AuthenticationMetrics, CredentialConfig, RequiredAccess, Role, hash_token,
+};
 use server::{AuthenticationConfig, NodeAuthenticationConfig, Tenancy};
 use tower::ServiceExt as _;
 

@@ -13,9 +13,9 @@ use serde::Deserialize;
 use server::Access;
 use telemetry::error_chain;
 
+use super::OperatorApi;
 use crate::api_routes::errors::API_OFF;
 use crate::api_routes::{ApiRoutes, Operation};
-use crate::operator_api::OperatorApi;
 use crate::rejection::Rejection;
 use crate::request_origin::IsOperator;
 

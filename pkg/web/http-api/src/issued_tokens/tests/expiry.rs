@@ -74,9 +74,9 @@ async fn forall_lifetimes_and_requests_the_items_agree_with_a_plain_model() {
                 let is_near = end - day <= 14 && lifetime.is_none_or(|days| days > 14);
                 (is_near && (is_used || !is_replaced)).then_some(ExpiringToken)
             };
-            let items = token_use::items(&process.authentication, None);
+            let items = items(&process.authentication, None);
             let kind = items.iter().find(|it| it.subject == id).map(|it| it.kind);
-            let counted = token_use::rejected_requests(&process.authentication, &acme());
+            let counted = rejected_requests(&process.authentication, &acme());
             let got = (kind, counted.map_or(0, |it| it.requests));
             assert_eq!(
                 got,

@@ -1,4 +1,5 @@
-//! The use and the expiry of issued tokens, for lists of tokens, the attention list and a tenant's status.
+//! Passes the tokens of accounts to authentication. Reports their use and expiry, for lists of tokens, the attention
+//! list and a tenant's status.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -7,15 +8,34 @@ use api::accounts::AccountResponse;
 use api::attention::{AttentionItem, AttentionKind};
 use api::tenants::RejectedRequests;
 use model::TenantId;
-use overrides::{OperatorOverrides, StoredToken};
+use overrides::{Accounts, OperatorOverrides, StoredToken};
 use server::Authentication;
-use server::authentication::{AccessError, KnownToken};
+use server::authentication::{AccessError, IssuedToken, KnownToken};
+use settings::Secret;
+
+use crate::request_origin::role_of;
 
 /// The time after its last request for which a token counts as in use, in seconds.
 const IN_USE_SECONDS: i64 = 300;
 
 /// The last time that RFC 3339 can express, in seconds since the Unix epoch.
 const MAX_SECONDS: i64 = 253_402_300_799;
+
+/// Makes authentication accept the tokens of all accounts, and follow their changes.
+pub fn accept_tokens(accounts: &Accounts, authentication: Authentication) {
+    accounts.observe_tokens(move |tenant, tokens| {
+        let tokens = tokens.iter().map(|token| IssuedToken {
+            id: token.id.clone(),
+            hash: Secret::new(token.hash.as_str()),
+            roles: token.roles.iter().copied().map(role_of).collect(),
+            expires_ms: token.expires_ms,
+            name: token.name.clone(),
+            is_short_lived: token.is_short_lived(),
+            is_replaced: token.is_replaced(),
+        });
+        authentication.set_tokens(tenant, tokens.collect());
+    });
+}
 
 /// Returns the last use of each token on this node, for [`OperatorOverrides::save_last_uses`].
 pub fn last_uses(authentication: &Authentication) -> BTreeMap<u64, i64> {
@@ -26,7 +46,7 @@ pub fn last_uses(authentication: &Authentication) -> BTreeMap<u64, i64> {
 }
 
 /// Gives each token the later of its saved use and its use on this node.
-pub(super) async fn add_last_use(
+pub(crate) async fn add_last_use(
     layer: &OperatorOverrides,
     authentication: &Authentication,
     tenant: &TenantId,
@@ -142,3 +162,6 @@ fn rfc3339(unix_seconds: i64) -> String {
     let since_epoch = Duration::from_secs(unix_seconds.clamp(0, MAX_SECONDS).unsigned_abs());
     humantime::format_rfc3339_seconds(UNIX_EPOCH + since_epoch).to_string()
 }
+
+#[cfg(test)]
+mod tests;

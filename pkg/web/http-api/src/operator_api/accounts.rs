@@ -1,52 +1,25 @@
 //! The life cycle and the tokens of tenants: `/api/v1/tenants/{tenant}/create`, `/suspend`, `/resume` and
-//! `/tokens`. They are part of the [API for operators](crate::operator_api).
-
-pub mod token_use;
+//! `/tokens`.
 
 use api::accounts::{
     AccountResponse, CreateRequest, IssueRequest, RevokeRequest, RotateRequest, StateRequest,
-    TenantState, TokenRole,
+    TenantState,
 };
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use model::TenantId;
-use overrides::{AccountChange, Accounts, UserOverridesError};
-use server::authentication::{IssuedToken, Role, hash_token, new_token};
-use server::{Access, Authentication};
-use settings::Secret;
+use overrides::{AccountChange, UserOverridesError};
+use server::Access;
+use server::authentication::{hash_token, new_token};
 
+use super::{CHANGE, OperatorApi, enabled};
 use crate::api_routes::errors::{API_OFF, NOT_JSON, STORE_FULL, UNKNOWN_TOKEN};
 use crate::api_routes::{ApiRoutes, Operation};
-use crate::operator_api::{CHANGE, OperatorApi, enabled};
+use crate::issued_tokens;
 use crate::rejection::Rejection;
-use crate::request_origin::RequestOrigin;
+use crate::request_origin::{RequestOrigin, role_of};
 use crate::tenant_jobs::OPERATORS;
-
-/// Makes authentication accept the tokens of all accounts, and follow their changes.
-pub fn accept_tokens(accounts: &Accounts, authentication: Authentication) {
-    accounts.observe_tokens(move |tenant, tokens| {
-        let tokens = tokens.iter().map(|token| IssuedToken {
-            id: token.id.clone(),
-            hash: Secret::new(token.hash.as_str()),
-            roles: token.roles.iter().copied().map(role_of).collect(),
-            expires_ms: token.expires_ms,
-            name: token.name.clone(),
-            is_short_lived: token.is_short_lived(),
-            is_replaced: token.is_replaced(),
-        });
-        authentication.set_tokens(tenant, tokens.collect());
-    });
-}
-
-pub(crate) fn role_of(role: TokenRole) -> Role {
-    match role {
-        TokenRole::Write => Role::Write,
-        TokenRole::Read => Role::Read,
-        TokenRole::Admin => Role::Admin,
-        TokenRole::Spans => Role::Spans,
-    }
-}
 
 impl OperatorApi {
     /// Returns the state and the tokens of a tenant.
@@ -154,7 +127,7 @@ impl OperatorApi {
             response.state = TenantState::Deleted;
         }
         if let Some(authentication) = self.tenants.authentication() {
-            token_use::add_last_use(&self.layer, authentication, tenant, &mut response).await;
+            issued_tokens::add_last_use(&self.layer, authentication, tenant, &mut response).await;
         }
         response
     }
@@ -277,6 +250,3 @@ async fn show(
     let (api, tenant) = (enabled(api)?, TenantId::parse(&tenant)?);
     Ok(Json(api.account(&tenant).await?))
 }
-
-#[cfg(test)]
-mod tests;
