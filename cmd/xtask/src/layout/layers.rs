@@ -1,4 +1,4 @@
-//! Checks that the top-level modules of `generator` and `overrides` are layers:
+//! Checks that the top-level modules of `generator`, `overrides` and `http-api` are layers:
 //!
 //! - Every module has a layer, and names only modules of lower layers.
 //! - It names them directly, because a re-export or a glob of the crate's root would hide the layer.
@@ -64,6 +64,47 @@ const OVERRIDES: Layers = &[
     &["stored_layers"],
 ];
 
+const HTTP_API: Layers = &[
+    // The parts that handlers use. They serve no route.
+    &[
+        "api_routes",
+        "route_access",
+        "listener",
+        "request_origin",
+        "rejection",
+        "html",
+        "attention",
+        "settings_view",
+        "tempo_metric_names",
+        "tenant_rollup",
+        "tenant_jobs",
+        "ui_config",
+    ],
+    // Handlers that need no other handler, and the use of tokens.
+    &[
+        "delete_tenant",
+        "discovery",
+        "generator_commands",
+        "overrides_api",
+        "overrides_status",
+        "ring_status",
+        "services_api",
+        "issued_tokens",
+    ],
+    &["tenants"],
+    &[
+        "log_level",
+        "missing_service",
+        "operator_api",
+        "status_pages",
+    ],
+    &["backup", "node_service", "web_pages"],
+    // From here on, modules need all pages or all routes.
+    &["cross_site_protection", "openapi"],
+    &["access_rules"],
+    &["job_middleware"],
+];
+
 /// A file of a module.
 struct Source {
     path: PathBuf,
@@ -77,6 +118,7 @@ struct Source {
 pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
     let mut violations = check_crate(root, "pkg/metrics/generator/src", GENERATOR)?;
     violations.extend(check_crate(root, "pkg/tenants/overrides/src", OVERRIDES)?);
+    violations.extend(check_crate(root, "pkg/web/http-api/src", HTTP_API)?);
     Ok(violations)
 }
 

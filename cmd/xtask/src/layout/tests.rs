@@ -348,6 +348,27 @@ fn merging_of_overrides_cannot_use_accounts() {
 }
 
 #[test]
+fn handler_cannot_use_the_list_of_routes() {
+    let root = workspace(&[("pkg/web/http-api", WITH_LINTS)]);
+    for (file, text) in [
+        ("lib.rs", "mod openapi;\nmod tenants;\n"),
+        ("openapi.rs", "use crate::tenants::api_routes;\n"),
+        ("tenants.rs", "use crate::openapi::OPERATIONS;\n"),
+    ] {
+        write(root.path(), &format!("pkg/web/http-api/src/{file}"), text);
+    }
+    let problem = "tenants (layer 2) uses openapi (layer 5), which is not below it";
+    assert_eq!(
+        check(root.path()).unwrap(),
+        [violation(
+            "pkg/web/http-api/src/tenants.rs",
+            "layers",
+            problem
+        )]
+    );
+}
+
+#[test]
 fn only_programs_use_the_libraries_in_cmd() {
     let uses = format!("{WITH_LINTS}[dependencies]\nmanual.path = '../../cmd/manual'\n");
     let root = workspace(&[

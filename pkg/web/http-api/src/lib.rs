@@ -3,8 +3,12 @@
 //!
 //! Start with [`access_rules`], which collects the routes of each listener. [`job_middleware`] runs the
 //! requests as jobs. In a cluster, [`node_service`] gives other nodes this node's part of a response.
+//!
+//! The modules are layers: the types of routes are below the handlers, and the lists of all routes, in [`openapi`] and
+//! [`access_rules`], are above them. `make layout` checks that against `cmd/xtask/src/layout/layers.rs`.
 
 pub mod access_rules;
+pub mod backup;
 pub mod cross_site_protection;
 pub mod delete_tenant;
 pub mod discovery;
@@ -32,7 +36,6 @@ pub mod web_pages;
 
 mod api_routes;
 mod attention;
-pub mod backup;
 mod html;
 mod rejection;
 mod request_origin;
