@@ -19,7 +19,7 @@ use crate::source_tree::{read, relative};
 type Layers = &'static [&'static [&'static str]];
 
 const GENERATOR: Layers = &[
-    &["time", "tenant_threads"],
+    &["time", "tenant_threads", "throttle"],
     &["metrics", "state", "usage"],
     &["push", "dependencies", "tenant_settings"],
     &["collection", "dry_run"],

@@ -21,7 +21,6 @@ mod shared_targets;
 mod shutdown;
 mod spill;
 mod state_files;
-mod throttle;
 mod voter;
 mod wire;
 
@@ -47,8 +46,6 @@ use self::memory::Memory;
 pub use self::memory::{MemoryUse, Reservation};
 pub use self::metrics::HomeMetrics;
 use self::move_permits::MovePermits;
-pub(crate) use self::throttle::Work;
-pub use self::throttle::{TICK, Throttle};
 pub use self::voter::{Observation, Voter};
 use crate::collection::CollectionKind;
 use crate::dependencies::Dependencies;
@@ -56,6 +53,7 @@ use crate::tenant_threads::TenantThreads;
 use crate::tenants::Tenants;
 use crate::tenants::outlet::Outlet;
 use crate::tenants::round::SafeState;
+use crate::throttle::Throttle;
 
 /// How long counts may wait for a home before that is reported.
 const LONG_WAIT: Duration = Duration::from_secs(10);
@@ -164,7 +162,8 @@ impl Homes {
         self.state.voter.throttle()
     }
 
-    /// Does what is due for all tenants. Call this from one thread, after each [stretched](Throttle::stretch) [`TICK`].
+    /// Does what is due for all tenants. Call this from one thread, after each [stretched](Throttle::stretch)
+    /// [`TICK`](crate::throttle::TICK).
     pub fn tick(&self, threads: &mut TenantThreads, placement: Arc<Placement>, now: Instant) {
         if self.state.holds_tenants.load(Ordering::Relaxed) {
             return;

@@ -16,7 +16,7 @@
 //! | `collection`, `dry_run` | make samples of series; run processors without effect, to explain spans and to try settings |
 //! | `push`, `dependencies`, `tenant_settings` | skip retries and pass spans to the crate `processors`; what a generator needs; a tenant's limits and destinations |
 //! | `metrics`, `state`, `usage` | own metrics; the files of saved states; spans and bytes for invoices |
-//! | `time`, `tenant_threads` | the three clocks; threads on which a slow tenant delays no other |
+//! | `time`, `tenant_threads`, `throttle` | the three clocks; threads on which a slow tenant delays no other; less work while CPU is short |
 //!
 //! This crate has no endpoints: `node` has the push services and the scrape endpoint. `exposition` has the formats of
 //! scrapes, and `diagnostics` computes the data of the web pages.
@@ -37,12 +37,13 @@ mod state;
 mod tenant_settings;
 mod tenant_threads;
 mod tenants;
+mod throttle;
 mod time;
 mod usage;
 
 pub use self::homes::{
-    AnswerError, Call, HomeMetrics, Homes, MemoryUse, Observation, Reservation, TICK, Throttle,
-    Unsendable, Voter, shard_settings,
+    AnswerError, Call, HomeMetrics, Homes, MemoryUse, Observation, Reservation, Unsendable, Voter,
+    shard_settings,
 };
 pub use deletion::{TenantDeletion, TenantDeletionError};
 pub use dependencies::Dependencies;
@@ -61,6 +62,7 @@ pub use tenant_threads::TenantThreads;
 pub use tenants::Closed;
 pub use tenants::instance::{ImportEdgesError, TenantLoad, TenantOverview};
 pub use tenants::trial::{ProcessorEstimate, Trial};
+pub use throttle::{TICK, Throttle};
 
 /// The type of [`Dependencies::activity`].
 pub use diagnostics::ActivityMemory;

@@ -15,10 +15,10 @@ use lifecycle::Shutdown;
 use model::{ClockState, TenantId, next_collection_ms};
 
 use crate::generator::Generator;
-use crate::homes::{Throttle, Work};
 use crate::tenant_threads::TenantThreads;
 use crate::tenants::Tenants;
 use crate::tenants::instance::{DueWork, Instance};
+use crate::throttle::{Throttle, Work};
 
 /// How often the scheduler checks for new tenants.
 const TENANT_CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -10,8 +10,9 @@ use placement::{MemberIndex, Placement, Shard, ShardSettings};
 
 use super::series_host::{Series, SeriesHost};
 use super::spill::Spill;
-use super::{Homes, Work, shard_settings};
+use super::{Homes, shard_settings};
 use crate::state::pieces::LARGE_BYTES;
+use crate::throttle::Work;
 
 /// How often a tenant that rests is visited. Its settings may have changed, or its copy may have expired.
 const ORDER_INTERVAL: Duration = Duration::from_secs(2);

@@ -16,10 +16,11 @@ use proto::cluster::HomeRequest;
 use proto::cluster::home_request::Kind;
 
 pub(super) use self::writer::Writer;
+use super::Homes;
 use super::entry::Entry;
 use super::series_host::SeriesHost;
-use super::{Homes, Work};
 use crate::state::directory::TenantDir;
+use crate::throttle::Work;
 
 /// The time that a healthy round of a small tenant may take.
 const ROUND_TIME: Duration = Duration::from_secs(2);

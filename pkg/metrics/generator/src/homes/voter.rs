@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use placement::{Member, MemberState, Role};
 
 use self::files::{Files, Votes};
-use super::Throttle;
+use crate::throttle::Throttle;
 
 /// A generator as a voter, or a distributor as a witness. Clones share it.
 ///

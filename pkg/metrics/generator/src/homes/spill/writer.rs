@@ -18,9 +18,10 @@ use super::{File, FileState, Place, ROUND_TIME};
 use crate::homes::calls::transfer_time;
 use crate::homes::entry::Entry;
 use crate::homes::state_files::SEED;
-use crate::homes::{Homes, LOG_INTERVAL, Reservation, Work, wire};
+use crate::homes::{Homes, LOG_INTERVAL, Reservation, wire};
 use crate::state::directory::SaveError;
 use crate::state::pieces;
+use crate::throttle::Work;
 
 /// The time between two passes of the writer, and between two scans of all tenants.
 const PASS_INTERVAL: Duration = Duration::from_millis(100);

@@ -3,10 +3,15 @@
 //! A generator whose heartbeats wait behind its other work counts as failed, and each takeover adds more work. So the
 //! delay of the heartbeat timer limits how much work the generator begins. It has the same meaning under a quota,
 //! beside other processes and under too many pushes. Reasons: docs/internals/adr/0075-do-less-when-short-of-cpu.md.
+//!
+//! docs/internals/measurements.md#overload measures the constants together. It has no figure for a single one.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+
+/// The released target of this module's log lines, which filters name.
+const LOG_TARGET: &str = "spanmill_generator::homes::throttle";
 
 /// The time between two ticks of a generator with enough CPU.
 pub const TICK: Duration = Duration::from_millis(100);
@@ -111,7 +116,7 @@ impl Throttle {
         }
         if limit.since_delayed.min(limit.since_postponed) >= CALM_TIME {
             state.limit = None;
-            tracing::info!("this generator has enough CPU again");
+            tracing::info!(target: LOG_TARGET, "this generator has enough CPU again");
         }
     }
 
@@ -180,7 +185,7 @@ impl State {
         if self.limit.is_none() && self.average_delay >= START_DELAY {
             // It begins at the lowest rate, because a backlog has formed already.
             self.limit = Some(Limit::default());
-            tracing::warn!(
+            tracing::warn!(target: LOG_TARGET,
                 "this generator is short of CPU, so tenants may get samples less often; raise its CPU limit or add \
                  generators"
             );
