@@ -21,7 +21,7 @@ type Layers = &'static [&'static [&'static str]];
 const GENERATOR: Layers = &[
     &["time", "tenant_threads", "throttle"],
     &["metrics", "state", "usage"],
-    &["push", "dependencies", "tenant_settings"],
+    &["push", "dependencies", "tenant_settings", "memory"],
     &["collection", "dry_run"],
     &["tenants"],
     &["homes", "query_evaluator"],

@@ -13,7 +13,6 @@ mod entries;
 mod entry;
 pub(crate) mod internals;
 mod lock_waits;
-mod memory;
 mod metrics;
 mod move_permits;
 mod series_host;
@@ -42,13 +41,12 @@ pub use self::calls::{AnswerError, Call, Unsendable};
 use self::entries::{Entries, EntryList, Totals};
 use self::entry::Entry;
 use self::lock_waits::LockWaits;
-use self::memory::Memory;
-pub use self::memory::{MemoryUse, Reservation};
 pub use self::metrics::HomeMetrics;
 use self::move_permits::MovePermits;
 pub use self::voter::{Observation, Voter};
 use crate::collection::CollectionKind;
 use crate::dependencies::Dependencies;
+use crate::memory::{self, Memory, MemoryUse, Reservation};
 use crate::tenant_threads::TenantThreads;
 use crate::tenants::Tenants;
 use crate::tenants::outlet::Outlet;
@@ -57,12 +55,6 @@ use crate::throttle::Throttle;
 
 /// How long counts may wait for a home before that is reported.
 const LONG_WAIT: Duration = Duration::from_secs(10);
-
-/// The estimated memory of a home for a tenant without and with service graphs, and for each series with its states
-/// (docs/operators/sizing.md).
-const TENANT_BYTES: u64 = 45_000;
-const TENANT_WITH_EDGES_BYTES: u64 = 80_000;
-const SERIES_BYTES: u64 = 67;
 
 /// The least time between two equal warnings.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -125,6 +117,7 @@ impl Homes {
         let tenants = Arc::new(Tenants::new(dependencies, Some(seed), outlet));
         let state = Arc::new(HomeState {
             voter,
+            memory: Memory::new(metrics.without_memory.clone()),
             metrics,
             placement: ArcSwap::default(),
             holds_tenants: AtomicBool::new(false),
@@ -135,7 +128,6 @@ impl Homes {
             outbox: Outbox::default(),
             moves: MovePermits::default(),
             spills: spill::Writer::default(),
-            memory: Memory::default(),
             sequence: AtomicU64::new(0),
             may_leave_samples: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
@@ -160,6 +152,33 @@ impl Homes {
     /// Returns the limit on the work that this generator begins.
     pub fn throttle(&self) -> &Throttle {
         self.state.voter.throttle()
+    }
+
+    /// Limits what this generator takes from others. `gauge` measures the process.
+    pub fn limit_memory(&self, gauge: impl Fn() -> MemoryUse + Send + 'static) {
+        self.state.memory.limit(Box::new(gauge));
+    }
+
+    /// Returns the bytes that are reserved, but not allocated yet.
+    pub fn reserved_bytes(&self) -> u64 {
+        self.state.memory.reserved_bytes()
+    }
+
+    /// Reserves memory for a message of another generator; `None` if there is no room.
+    pub fn reserve_transfer(&self, bytes: usize, now: Instant) -> Option<Reservation> {
+        let now = self.state.voter.time(now);
+        self.state.memory.reserve_message(bytes, now)
+    }
+
+    /// Returns whether no home has memory for the tenant's counts.
+    pub(crate) fn waits_for_memory(&self, tenant: &TenantId) -> bool {
+        self.state.memory.is_waiting(tenant)
+    }
+
+    /// Returns the number of series in which this generator counts increments for a tenant's home.
+    pub fn helper_series(&self, tenant: &TenantId) -> u64 {
+        let helper = self.tenants.get(tenant).filter(|it| !it.is_home());
+        helper.map_or(0, |it| it.registry().active().series)
     }
 
     /// Does what is due for all tenants. Call this from one thread, after each [stretched](Throttle::stretch)
@@ -368,7 +387,7 @@ impl Homes {
         if let Some(entry) = self.state.entries.get(tenant) {
             let mut entry = entry.lock();
             entry.forget(self, tenant);
-            self.set_waiting(tenant, false);
+            self.state.memory.set_waiting(tenant, false);
         }
     }
 
@@ -384,15 +403,11 @@ impl Homes {
             let series = is_home.then(|| instance.registry().active().series);
             let config = instance.config();
             let makes_edges = config.processors.iter().any(Processor::makes_edges);
-            let fixed_bytes = match makes_edges {
-                true => TENANT_WITH_EDGES_BYTES,
-                false => TENANT_BYTES,
-            };
             Some(MeasuredTenant {
                 id,
                 load: (busy.as_secs_f64() / capacity).min(1.0),
                 fixed_size: config.ring_size,
-                memory_bytes: series.map_or(0, |series| fixed_bytes + series * SERIES_BYTES),
+                memory_bytes: series.map_or(0, |series| memory::home_bytes(series, makes_edges)),
                 is_movable: config.home_generator.is_empty(),
                 needs_traces: makes_edges || config.processors.contains(Processor::LocalBlocks),
             })

@@ -14,7 +14,7 @@
 //! | `homes`, `query_evaluator` | in a cluster, agree on the one generator that writes a tenant's series; run the queries of query metrics |
 //! | `tenants` | one instance for each tenant, which orders its pushes, collections and changes of settings |
 //! | `collection`, `dry_run` | make samples of series; run processors without effect, to explain spans and to try settings |
-//! | `push`, `dependencies`, `tenant_settings` | skip retries and pass spans to the crate `processors`; what a generator needs; a tenant's limits and destinations |
+//! | `push`, `dependencies`, `tenant_settings`, `memory` | skip retries and pass spans to the crate `processors`; what a generator needs; a tenant's limits and destinations; reserve memory for tenants that move |
 //! | `metrics`, `state`, `usage` | own metrics; the files of saved states; spans and bytes for invoices |
 //! | `time`, `tenant_threads`, `throttle` | the three clocks; threads on which a slow tenant delays no other; less work while CPU is short |
 //!
@@ -27,6 +27,7 @@ mod dependencies;
 mod dry_run;
 mod generator;
 mod homes;
+mod memory;
 mod metrics;
 mod persistence;
 mod push;
@@ -42,8 +43,7 @@ mod time;
 mod usage;
 
 pub use self::homes::{
-    AnswerError, Call, HomeMetrics, Homes, MemoryUse, Observation, Reservation, Unsendable, Voter,
-    shard_settings,
+    AnswerError, Call, HomeMetrics, Homes, Observation, Unsendable, Voter, shard_settings,
 };
 pub use deletion::{TenantDeletion, TenantDeletionError};
 pub use dependencies::Dependencies;
@@ -52,6 +52,7 @@ pub use dry_run::processor_estimate::{AddedSeries, ProcessorEstimateError, Trial
 pub use generator::Generator;
 pub use generator::pushes::PushConditions;
 pub use generator::scrape::{ScrapeTarget, ScrapedSeries, Scraper};
+pub use memory::{MemoryUse, Reservation};
 pub use metrics::receive_rate::Rate;
 pub use metrics::{Discards, GeneratorMetrics};
 pub use persistence::RestoredStates;

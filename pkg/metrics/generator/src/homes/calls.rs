@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use homes::limits::{CALL_TIMEOUT, CLAIM_TIMEOUT, COPY_TIMEOUT};
-use homes::{Answer, Failure, NodeId, Outcome, Ticket};
+use homes::{Answer, Failure, NodeId, Outcome, Request, Ticket};
 use model::TenantId;
 use parking_lot::Mutex;
 use placement::Member;
@@ -20,6 +20,7 @@ use proto::cluster::home_request::Kind;
 use proto::cluster::{HomeAnswer, HomeAnswers, HomeOutcome, HomeRequest, HomeRequests};
 use tokio::sync::Notify;
 
+use super::entry::Entry;
 use super::{Homes, copy_patches, shared_targets, wire};
 use crate::state::pieces::{self, LARGE_BYTES};
 
@@ -428,7 +429,11 @@ impl Homes {
         let copy = || self.with_entry(&tenant, |entry| Some(entry.machine.copy()?.body.clone()));
         let _patched = match &request.kind {
             Some(Kind::Patch(patch)) if !patch.frame.is_empty() => {
-                Some(self.reserve_patched(copy_patches::state_bytes(patch)?, now)?)
+                let (bytes, time) = (
+                    copy_patches::state_bytes(patch)?,
+                    self.state.voter.time(now),
+                );
+                Some(self.state.memory.reserve_patched(bytes, time)?)
             }
             _ => None,
         };
@@ -459,6 +464,32 @@ impl Homes {
             Some((home, increments)) => shared_targets::exchange(&home, &increments, answer),
             None => answer,
         })
+    }
+
+    /// Answers a request that lists these `full` generators, and adds what the sender must know about memory.
+    fn answer_with_memory(
+        &self,
+        entry: &mut Entry,
+        tenant: &TenantId,
+        now: Instant,
+        (sender, request): (&str, Request),
+        full: Vec<NodeId>,
+    ) -> HomeAnswer {
+        let (view, time) = (self.state.voter.view(), self.state.voter.time(now));
+        let is_probe = request.kind == homes::Kind::Probe;
+        entry
+            .series
+            .memory
+            .read_request(sender, full, &view.id, time);
+        let mut answer = wire::answer(entry.answer(self, tenant, now, (sender, request)));
+        let memory = &mut entry.series.memory;
+        answer.lacks_memory = memory.take_lack(&view.id);
+        if is_probe && answer.outcome() == HomeOutcome::Accepted {
+            let home = self.tenants.get(tenant).filter(|it| it.is_home());
+            let series = home.map(|home| home.registry().active().series);
+            memory.report_size(&entry.machine, series, &mut answer);
+        }
+        answer
     }
 }
 

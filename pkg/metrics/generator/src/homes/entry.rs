@@ -183,7 +183,8 @@ impl Entry {
         let result = run(&mut step);
         let knows_home = step.knows_home();
         host.update_spill(&self.machine, knows_home);
-        host.settle_memory(&self.machine);
+        let step = host.memory_step();
+        host.series.memory.settle(step, &self.machine);
         // The final state is freed when the successor has completed its first round.
         if had_state && !self.machine.has_own_state() {
             homes.state.moves.release(tenant);

@@ -18,11 +18,12 @@ use telemetry::error_chain;
 use self::states::CollectedState;
 use super::calls::transfer_time;
 use super::copy_patches::CopyPatches;
-use super::memory::TenantMemory;
 use super::shared_targets::SharedTargets;
 use super::spill::Spill;
 use super::{Homes, wire};
 use crate::collection::{CollectionKind, HeldSamples};
+use crate::memory::{self, TenantMemory};
+use crate::state::increments::{counts_body, counts_of};
 use crate::state::pieces;
 use crate::tenants::instance::{CopyFingerprint, Instance};
 use crate::tenants::round::{Round, SafeState};
@@ -87,7 +88,17 @@ impl Series {
     }
 }
 
-impl SeriesHost<'_> {
+impl<'a> SeriesHost<'a> {
+    /// Returns this step as the tenant's memory needs it.
+    pub(super) fn memory_step(&self) -> memory::Step<'a> {
+        memory::Step {
+            memory: &self.homes.state.memory,
+            tenant: self.tenant,
+            view: self.view,
+            now: self.now,
+        }
+    }
+
     /// Returns the instance if it has the tenant's series.
     pub(super) fn home(&self) -> Option<Arc<Instance>> {
         self.instance.clone().filter(|instance| instance.is_home())
@@ -195,7 +206,11 @@ impl Host for SeriesHost<'_> {
     }
 
     fn reserve(&mut self, need: Need<'_>) -> bool {
-        self.reserve_memory(need)
+        let (step, instance) = (self.memory_step(), &self.instance);
+        self.series.memory.reserve(step, need, || {
+            let home = instance.as_ref().filter(|it| it.is_home());
+            home.map_or(0, |it| it.registry().active().series)
+        })
     }
 
     fn is_full(&self, generator: &str) -> bool {
@@ -391,7 +406,7 @@ impl Host for SeriesHost<'_> {
         let increments = self.helper()?.role().take_increments();
         self.spill.note_cut(self.now);
         let (counts, spans) = increments?;
-        Some((wire::counts_body(counts.registry, counts.usage), spans))
+        Some((counts_body(counts.registry, counts.usage), spans))
     }
 
     fn add_counts(&mut self, source: &str, increments: &Increments) {
@@ -404,7 +419,7 @@ impl Host for SeriesHost<'_> {
             self.spill.undo_cut();
         }
         let Increments { spans, body, .. } = increments;
-        let counts = wire::counts_of(body);
+        let counts = counts_of(body);
         home.usage.add(&counts.usage);
         // The last spans of a replaced home may have changed no series.
         if counts.registry.is_empty() {
@@ -458,7 +473,7 @@ impl Host for SeriesHost<'_> {
         }
         let series = counts.increments.map(Bytes::from).unwrap_or_default();
         let usage = crate::usage::between(&earlier.usage, &later.usage);
-        Some(wire::counts_body(series, usage)).filter(|body| !body.is_empty())
+        Some(counts_body(series, usage)).filter(|body| !body.is_empty())
     }
 
     fn report(&mut self, event: Event<'_>) {

@@ -16,6 +16,7 @@ use proto::cluster::{
 use telemetry::Expected as _;
 
 use super::copy_patches;
+use crate::state::increments::{counts_body, counts_of};
 use crate::state::pieces;
 
 pub(super) fn request(tenant: &TenantId, source: &str, request: Request) -> HomeRequest {
@@ -210,24 +211,6 @@ fn mark(mark: Mark) -> TenantState {
         mark,
         ..State::default()
     })
-}
-
-/// Encodes the body of increments.
-pub(super) fn counts_body(registry: Bytes, usage: Vec<u8>) -> Bytes {
-    let counts = cluster::Increments {
-        registry,
-        usage,
-        ..cluster::Increments::default()
-    };
-    counts.encode_to_vec().into()
-}
-
-/// Decodes the body of increments, which this process has encoded.
-pub(super) fn counts_of(body: &Bytes) -> cluster::Increments {
-    cluster::Increments::decode(body.clone())
-        .ok()
-        .expected()
-        .unwrap_or_default()
 }
 
 fn increments(source: &str, counts: Increments) -> cluster::Increments {

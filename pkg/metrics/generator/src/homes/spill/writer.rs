@@ -18,8 +18,10 @@ use super::{File, FileState, Place, ROUND_TIME};
 use crate::homes::calls::transfer_time;
 use crate::homes::entry::Entry;
 use crate::homes::state_files::SEED;
-use crate::homes::{Homes, LOG_INTERVAL, Reservation, wire};
+use crate::homes::{Homes, LOG_INTERVAL};
+use crate::memory::Reservation;
 use crate::state::directory::SaveError;
+use crate::state::increments::counts_body;
 use crate::state::pieces;
 use crate::throttle::Work;
 
@@ -325,7 +327,10 @@ impl Homes {
         let series = instance
             .as_ref()
             .map_or(0, |it| it.registry().active().series);
-        let memory = self.reserve_spill(&entry.series.memory, series, now);
+        let memory = self
+            .state
+            .memory
+            .reserve_spill(&entry.series.memory, series, now);
         // Withheld requests must not wait, because their round may hold the memory.
         if memory.is_none()
             && spans > 0
@@ -360,7 +365,7 @@ impl Homes {
                 Snapshot {
                     body: match machine.is_home() {
                         true => pieces::into_body(state),
-                        false => wire::counts_body(state.registry, state.usage),
+                        false => counts_body(state.registry, state.usage),
                     },
                     spans: live_spans,
                     last_sample_ms: instance.collector.last_sample().ms(),

@@ -5,7 +5,15 @@ use prost::Message;
 use registry::Snapshot;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::homes::{TENANT_WITH_EDGES_BYTES, wire};
+use crate::state::increments::counts_of;
+
+/// The memory in bytes of a home for a tenant without and with service graphs. They are terms of the formula in
+/// docs/operators/sizing.md, which docs/internals/measurements.md#sizing-formulas compares with real runs.
+const TENANT_BYTES: u64 = 45_000;
+const TENANT_WITH_EDGES_BYTES: u64 = 80_000;
+
+/// The estimated memory in bytes of a series with its states.
+const SERIES_BYTES: u64 = 67;
 
 /// The usual bytes of a series in a state.
 const STATE_BYTES_PER_SERIES: u64 = 8;
@@ -52,7 +60,7 @@ impl SeriesCounter {
     }
 
     pub(super) fn size_of_increments(&mut self, body: &Bytes) -> Size {
-        let series = self.count(&wire::counts_of(body).registry);
+        let series = self.count(&counts_of(body).registry);
         Size::new(body.len() as u64, series)
     }
 
@@ -117,4 +125,13 @@ impl Size {
     pub(super) fn round_bytes(self) -> u64 {
         3 * self.bytes + 24 * self.series
     }
+}
+
+/// Estimates the memory in bytes of a home from the number of its series alone, to balance generators.
+pub(crate) fn home_bytes(series: u64, makes_edges: bool) -> u64 {
+    let fixed_bytes = match makes_edges {
+        true => TENANT_WITH_EDGES_BYTES,
+        false => TENANT_BYTES,
+    };
+    fixed_bytes + series * SERIES_BYTES
 }
