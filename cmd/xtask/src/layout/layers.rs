@@ -24,6 +24,7 @@ const GENERATOR: Layers = &[
     &["push", "dependencies", "tenant_settings", "memory"],
     &["collection", "dry_run"],
     &["tenants"],
+    &["spill"],
     &["homes", "query_evaluator"],
     &["persistence", "deletion"],
     &["generator"],

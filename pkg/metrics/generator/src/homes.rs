@@ -5,6 +5,9 @@
 //!
 //! This module does no I/O over the network and has no timers. Its caller reports the ring with
 //! [`Homes::tick`], sends the [`Call`]s, and passes on the calls of other generators.
+//!
+//! The modules `throttle`, `memory` and `spill` protect the generator under overload. They have their own state, and this
+//! module asks them before it begins work, takes memory or lets counts leave.
 
 mod awaited;
 mod calls;
@@ -18,7 +21,7 @@ mod move_permits;
 mod series_host;
 mod shared_targets;
 mod shutdown;
-mod spill;
+mod spilling;
 mod state_files;
 mod voter;
 mod wire;
@@ -47,6 +50,7 @@ pub use self::voter::{Observation, Voter};
 use crate::collection::CollectionKind;
 use crate::dependencies::Dependencies;
 use crate::memory::{self, Memory, MemoryUse, Reservation};
+use crate::spill;
 use crate::tenant_threads::TenantThreads;
 use crate::tenants::Tenants;
 use crate::tenants::outlet::Outlet;

@@ -12,6 +12,7 @@
 //! | `generator` | takes pushes and scrapes, and schedules collections |
 //! | `persistence`, `deletion` | restore and save all tenants; delete one |
 //! | `homes`, `query_evaluator` | in a cluster, agree on the one generator that writes a tenant's series; run the queries of query metrics |
+//! | `spill` | save counts that are overdue, so that a crash loses one interval |
 //! | `tenants` | one instance for each tenant, which orders its pushes, collections and changes of settings |
 //! | `collection`, `dry_run` | make samples of series; run processors without effect, to explain spans and to try settings |
 //! | `push`, `dependencies`, `tenant_settings`, `memory` | skip retries and pass spans to the crate `processors`; what a generator needs; a tenant's limits and destinations; reserve memory for tenants that move |
@@ -34,6 +35,7 @@ mod push;
 mod query_evaluator;
 #[doc(hidden)]
 pub mod simulation_access;
+mod spill;
 mod state;
 mod tenant_settings;
 mod tenant_threads;

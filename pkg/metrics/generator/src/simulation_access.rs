@@ -25,7 +25,7 @@ use crate::generator::scrape::{self, ScrapeTarget, ScrapedSeries, Scraper};
 use crate::generator::{Generator, schedule};
 pub use crate::homes::internals::{EntryHandle, EntryView, HomeCounts, Internals, MAX_MOVES};
 use crate::homes::{HomeMetrics, Voter};
-use crate::state::directory::{StateDir, StateFile};
+use crate::state::directory::{HOME_SEED, StateDir, StateFile};
 use crate::state::pieces;
 use crate::tenant_settings::limits;
 use crate::tenants::round::SafeState;
@@ -380,9 +380,9 @@ pub fn edit_saved_homes(
     edit: impl Fn(&mut SavedHome),
 ) -> Result<(), Box<dyn Error>> {
     for directory in StateDir::open(state_dir).directories()? {
-        if let Some((_, mut saved)) = directory.load(StateFile::Home, 0)? {
+        if let Some((_, mut saved)) = directory.load(StateFile::Home, HOME_SEED)? {
             edit(&mut saved);
-            directory.save(StateFile::Home, &saved, 0)?;
+            directory.save(StateFile::Home, &saved, HOME_SEED)?;
         }
     }
     Ok(())

@@ -9,8 +9,8 @@ use overrides::TenantConfig;
 use placement::{MemberIndex, Placement, Shard, ShardSettings};
 
 use super::series_host::{Series, SeriesHost};
-use super::spill::Spill;
 use super::{Homes, shard_settings};
+use crate::spill::Spill;
 use crate::state::pieces::LARGE_BYTES;
 use crate::throttle::Work;
 

@@ -11,10 +11,7 @@ use registry::Snapshot;
 use telemetry::error_chain;
 
 use super::{Homes, Voter, wire};
-use crate::state::directory::{LoadError, SaveError, StateFile, TenantDir};
-
-/// The seed for the checksum of the file `home`. The voters decide whether its state is outdated.
-pub(super) const SEED: u64 = 0;
+use crate::state::directory::{HOME_SEED, LoadError, SaveError, StateFile, TenantDir};
 
 impl Homes {
     /// Saves the states and increments that no other generator has, and the spans that wait for their
@@ -111,7 +108,7 @@ impl Homes {
     ///
     /// [`LoadError`]. Then nothing was restored.
     pub(crate) fn restore(&self, directory: &TenantDir) -> Result<Option<TenantId>, LoadError> {
-        let Some((tenant, saved)) = directory.load(StateFile::Home, SEED)? else {
+        let Some((tenant, saved)) = directory.load(StateFile::Home, HOME_SEED)? else {
             return Ok(None);
         };
         if !self.restore_saved(&tenant, saved) {
@@ -185,8 +182,8 @@ impl Homes {
         }
         match is_spilled {
             // A kill during the stop must leave the spilled counts.
-            true => directory.replace_home(&saved, SEED, || {})?,
-            false => directory.save(StateFile::Home, &saved, SEED)?,
+            true => directory.replace_home(&saved, HOME_SEED, || {})?,
+            false => directory.save(StateFile::Home, &saved, HOME_SEED)?,
         };
         waiting.map_or(Ok(()), |waiting| waiting.save_file(directory))?;
         Ok(true)

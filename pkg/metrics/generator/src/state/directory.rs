@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 
 pub(crate) use self::last_run::LastRun;
 use self::loss_bound::LossBound;
-pub(crate) use self::tenant_dir::{LoadError, SaveError, StateFile, TenantDir};
+pub(crate) use self::tenant_dir::{HOME_SEED, LoadError, SaveError, StateFile, TenantDir};
 
 /// The number of tenants whose files are flushed or deleted at the same time. Most of the time is spent
 /// waiting for the disk, and concurrent writes are flushed together.

@@ -23,6 +23,9 @@ const VERSION: u32 = 1;
 /// The first bytes of a state that is outdated, or not complete yet.
 const INVALID: [u8; 8] = [0; 8];
 
+/// The seed for the checksum of the file `home`. The voters decide whether its state is outdated.
+pub(crate) const HOME_SEED: u64 = 0;
+
 /// A state file of a tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StateFile {
