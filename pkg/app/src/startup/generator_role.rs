@@ -59,8 +59,11 @@ fn start_generator(common: &Common<'_>) -> Result<GeneratorRole, StartError> {
         &common.background.tasks,
     )
     .map_err(StartError::RemoteWrite)?;
-    if let Some(usage) = &common.stored_layers.usage {
-        remote_write.send_after_flush_of(usage);
+    if let Some(usage) = common.stored_layers.usage.clone() {
+        remote_write.send_after(move || {
+            let usage = usage.clone();
+            Box::pin(async move { usage.flush().await })
+        });
     }
     let span_store = SpanStore::open(
         config.traces_storage.span_store(storage),

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lifecycle::{TaskGroup, run_in_parallel};
 use model::{Clock, ClockState, TenantId};
 use parking_lot::Mutex;
@@ -24,10 +25,10 @@ pub use self::writer::{Append, TenantWriter};
 use crate::config::{RemoteWriteConfig, TenantDestinations};
 use crate::error::StartError;
 use crate::metrics::{DropReason, RemoteWriteMetrics};
-use crate::sender::Sender;
 use crate::sender::destination::Destinations;
 use crate::sender::queue::Queue;
 use crate::sender::tenant_queues::TenantQueues;
+use crate::sender::{FlushUsage, Sender};
 use crate::spool::{Appended, Bound, Recovered, Spool};
 
 /// The number of failures in a row after which a flush no longer waits for a queue. Its samples
@@ -123,9 +124,12 @@ impl RemoteWrite {
         })))
     }
 
-    /// Makes samples wait until their usage is on disk. Only the first call has an effect.
-    pub fn send_after_flush_of(&self, usage: &overrides::UsageStore) {
-        self.0.sender.usage.get_or_init(|| usage.clone());
+    /// Makes samples wait until `flush` has written their usage to disk. Only the first call has an effect.
+    pub fn send_after(&self, flush: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static) {
+        self.0
+            .sender
+            .flush_usage
+            .get_or_init(|| FlushUsage(Box::new(flush)));
     }
 
     /// Sends the samples that earlier processes left in the spool, to the destinations that

@@ -21,13 +21,14 @@ mod scheduler;
 pub(crate) mod tenant_queues;
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
 
+use futures_util::future::BoxFuture;
 use lifecycle::TaskGroup;
 use model::Clock;
-use overrides::UsageStore;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -42,8 +43,7 @@ const MAX_EXTRA_SHARDS: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Sender {
     clock: Clock,
-    /// The usage that is flushed before samples leave.
-    pub(crate) usage: OnceLock<UsageStore>,
+    pub(crate) flush_usage: OnceLock<FlushUsage>,
     /// Queues that have samples to send and have not run yet.
     ready: Mutex<VecDeque<Arc<Queue>>>,
     /// Wakes the scheduler when a queue becomes ready, or it is to stop.
@@ -58,6 +58,9 @@ pub(crate) struct Sender {
     has_ended: watch::Receiver<bool>,
 }
 
+/// The callback that flushes the usage of tenants to disk before their samples are sent.
+pub(crate) struct FlushUsage(pub(crate) Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>);
+
 impl Sender {
     /// Starts the scheduler, which also calls `sweep` periodically.
     pub(crate) fn start(
@@ -69,7 +72,7 @@ impl Sender {
         let (tell_ended, has_ended) = watch::channel(false);
         let sender = Arc::new(Self {
             clock,
-            usage: OnceLock::new(),
+            flush_usage: OnceLock::new(),
             ready: Mutex::default(),
             wake_up: Notify::new(),
             read_permits: Arc::new(Semaphore::new(max_readers)),
@@ -114,5 +117,11 @@ impl Sender {
         // All permits are available only when no run reads. The semaphore is never closed.
         let all = self.max_readers as u32;
         let _ = self.read_permits.acquire_many(all).await;
+    }
+}
+
+impl fmt::Debug for FlushUsage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("FlushUsage")
     }
 }

@@ -7,8 +7,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use overrides::AllowedAddresses;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use tenant_config::AllowedAddresses;
 use tokio::net::lookup_host;
 
 /// Resolves names with the system's resolver, and removes the addresses that are not allowed.

@@ -306,8 +306,8 @@ async fn read_batches(
     });
     let read = reading.await;
     // The usage of these samples was appended before them, so a flush after the read includes it.
-    if let Some(usage) = sender.usage.get() {
-        usage.flush().await;
+    if let Some(flush) = sender.flush_usage.get() {
+        flush.0().await;
     }
     read
 }

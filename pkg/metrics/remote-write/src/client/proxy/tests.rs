@@ -3,9 +3,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lifecycle::TaskGroup;
 use model::Clock;
-use overrides::AllowedAddresses;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use tenant_config::AllowedAddresses;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
