@@ -9,9 +9,9 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use api::backup::{BackupIndex, BackupPart, ImportResponse};
 use lifecycle::durable_files::Replacement;
-use overrides::backup_file;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
+use tenant_store::backup_file;
 
 use crate::api_client::{ApiClient, Request, for_each, path};
 use crate::text_table::{printable, progress};

@@ -1,5 +1,5 @@
 //! Checks the layout rules of CONTRIBUTING.md: dependencies between crates and between the modules of
-//! `generator` and `overrides`, and the length and location of files.
+//! large crates, the length and location of files, and the targets of log lines.
 
 use std::fmt;
 use std::path::Path;
@@ -7,6 +7,7 @@ use std::path::Path;
 mod crates;
 mod files;
 mod layers;
+mod log_targets;
 
 /// A violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,6 +46,7 @@ pub(crate) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
     let mut violations = crates::check(root)?;
     violations.extend(files::check(root)?);
     violations.extend(layers::check(root)?);
+    violations.extend(log_targets::check(root)?);
     violations.sort();
     Ok(violations)
 }

@@ -19,6 +19,7 @@ use server::RequestMetrics;
 use server::authentication::AuthenticationMetrics;
 use span_store::SpanStoreMetrics;
 use telemetry::{MetricDescription, MetricsRegistry, new_metrics_registry};
+use tenant_store::TenantStoreMetrics;
 
 use crate::{uptime, version};
 
@@ -37,6 +38,7 @@ pub(crate) struct ComponentMetrics {
     pub(crate) kafka: KafkaMetrics,
     pub(crate) memory: MemoryMetrics,
     pub(crate) overrides: OverridesMetrics,
+    pub(crate) tenant_store: TenantStoreMetrics,
     pub(crate) requests: RequestMetrics,
     pub(crate) ring: RingMetrics,
     pub(crate) distributor: DistributorMetrics,
@@ -64,6 +66,7 @@ impl ComponentMetrics {
             kafka: KafkaMetrics::register(registry),
             memory: MemoryMetrics::register(registry),
             overrides: OverridesMetrics::register(registry),
+            tenant_store: TenantStoreMetrics::register(registry),
             requests: RequestMetrics::register(registry),
             ring: RingMetrics::register(registry),
             distributor: DistributorMetrics::register(registry),

@@ -29,7 +29,7 @@ pub enum StartError {
     BlockStorage(#[source] block_storage::StorageError),
     /// The store for tenants' own settings cannot be used.
     #[error("overrides.user_configurable_overrides.client")]
-    UserOverrides(#[source] overrides::StoreError),
+    UserOverrides(#[source] document_store::StoreError),
     /// The file with this node's identity cannot be used.
     #[error(transparent)]
     Node(#[from] ring::NodeFileError),
@@ -61,7 +61,7 @@ impl StartError {
     /// reason.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::UserOverrides(overrides::StoreError::NoCopy(_)) => 1,
+            Self::UserOverrides(document_store::StoreError::NoCopy(_)) => 1,
             Self::Config(_)
             | Self::Logging(_)
             | Self::RemoteWrite(_)

@@ -7,9 +7,9 @@ use anyhow::{Context as _, bail, ensure};
 use api::accounts::CreateRequest;
 use api::overrides::{ChangeRequest, OverridesResponse, change_name, first_removal};
 use model::TenantId;
-use overrides::Reconciliation;
 use reqwest::Method;
 use serde_json::{Map, Value};
+use tenant_store::Reconciliation;
 
 use super::change::{Mode, overrides_path};
 use super::report::{Report, some_of};

@@ -66,6 +66,7 @@ const LEVELS: [&[&str]; 12] = [
         "pkg/metrics/processors",
         "pkg/ingest/forwarders",
         "pkg/metrics/remote-write",
+        "pkg/tenants/tenant-store",
     ],
     &[
         "pkg/addons/recent-spans/block-storage",

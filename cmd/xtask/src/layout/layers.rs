@@ -1,4 +1,4 @@
-//! Checks that the top-level modules of `generator`, `overrides` and `http-api` are layers:
+//! Checks that the top-level modules of `generator`, `overrides`, `tenant-store` and `http-api` are layers:
 //!
 //! - Every module has a layer, and names only modules of lower layers.
 //! - It names them directly, because a re-export or a glob of the crate's root would hide the layer.
@@ -40,28 +40,49 @@ const OVERRIDES: Layers = &[
         "error",
     ],
     &["config", "incomplete_items"],
+    // One checked layer of settings, and the rules for merging.
     &["layer"],
+    // The documents of operators and of tenants.
     &["operator_layer", "user_document"],
+    // The order of a tenant's layers.
     &["layer_stack"],
+    // Warnings, and rejected settings.
     &["likely_mistakes", "reload_status"],
+    // The layers of the configuration.
     &["layer_sources"],
+    // Plans and entries of tenants.
     &["runtime_file"],
+    // The merged settings of all tenants.
     &["snapshot"],
-    &["last_valid", "follower"],
-    &["metrics"],
+    &["last_valid", "metrics"],
+    // The settings in force, and their reload.
     &["current_overrides"],
+    // Checks of files, for tools.
+    &["inspection"],
+];
+
+const TENANT_STORE: Layers = &[
     &[
-        "inspection",
-        "dependencies",
-        "attribution",
+        "error",
+        "metrics",
         "write_locks",
         "store_identity",
+        "tombstones",
+        "backup_file",
     ],
-    &["accounts", "usage_store", "tombstones", "backup_file"],
+    // The author of a change; polls and local copies; usage for invoices.
+    &["attribution", "dependencies", "follower", "usage_store"],
+    // States and tokens of tenants.
+    &["accounts"],
+    // The operator's settings, the account and the history of one tenant.
     &["record"],
+    // Reads, writes and applies records.
     &["record_store"],
+    // Changes by tenants.
     &["user_configurable"],
+    // Changes by operators, and backups.
     &["operator_overrides"],
+    // Starts everything that uses the store.
     &["stored_layers"],
 ];
 
@@ -119,6 +140,8 @@ struct Source {
 pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
     let mut violations = check_crate(root, "pkg/metrics/generator/src", GENERATOR)?;
     violations.extend(check_crate(root, "pkg/tenants/overrides/src", OVERRIDES)?);
+    let tenant_store = "pkg/tenants/tenant-store/src";
+    violations.extend(check_crate(root, tenant_store, TENANT_STORE)?);
     violations.extend(check_crate(root, "pkg/web/http-api/src", HTTP_API)?);
     Ok(violations)
 }

@@ -324,24 +324,17 @@ fn module_without_a_layer_and_use_within_a_layer_are_reported() {
 
 #[test]
 fn merging_of_overrides_cannot_use_accounts() {
-    let root = workspace(&[("pkg/tenants/overrides", WITH_LINTS)]);
-    for (file, text) in [
-        ("lib.rs", "mod accounts;\nmod layer;\n"),
-        ("accounts.rs", "use crate::layer::Layer;\n"),
-        ("layer.rs", "use crate::accounts::Account;\n"),
-    ] {
-        write(
-            root.path(),
-            &format!("pkg/tenants/overrides/src/{file}"),
-            text,
-        );
-    }
-    let problem = "layer (layer 2) uses accounts (layer 13), which is not below it";
+    let uses = format!("{WITH_LINTS}[dependencies]\ntenant-store.path = '../tenant-store'\n");
+    let root = workspace(&[
+        ("pkg/tenants/overrides", &uses),
+        ("pkg/tenants/tenant-store", WITH_LINTS),
+    ]);
+    let problem = "pkg/tenants/overrides (level 3) has a dependency upward on pkg/tenants/tenant-store (level 4)";
     assert_eq!(
         check(root.path()).unwrap(),
         [violation(
-            "pkg/tenants/overrides/src/layer.rs",
-            "layers",
+            "pkg/tenants/overrides/Cargo.toml",
+            "levels",
             problem
         )]
     );
@@ -366,6 +359,66 @@ fn handler_cannot_use_the_list_of_routes() {
             problem
         )]
     );
+}
+
+#[test]
+fn modules_of_overrides_and_of_the_tenant_store_use_only_lower_layers() {
+    for (directory, lower, upper, problem) in [
+        (
+            "pkg/tenants/overrides",
+            "layer",
+            "snapshot",
+            "layer (layer 2) uses snapshot (layer 8), which is not below it",
+        ),
+        (
+            "pkg/tenants/tenant-store",
+            "accounts",
+            "record",
+            "accounts (layer 2) uses record (layer 3), which is not below it",
+        ),
+    ] {
+        let root = workspace(&[(directory, WITH_LINTS)]);
+        let file = |module| format!("{directory}/src/{module}.rs");
+        for (module, text) in [
+            ("lib", format!("mod {lower};\nmod {upper};\n")),
+            (upper, format!("use crate::{lower}::Item;\n")),
+            (lower, format!("use crate::{upper}::Item;\n")),
+        ] {
+            write(root.path(), &file(module), &text);
+        }
+        assert_eq!(
+            check(root.path()).unwrap(),
+            [violation(&file(lower), "layers", problem)]
+        );
+    }
+}
+
+#[test]
+fn log_lines_of_the_tenant_store_keep_the_targets_of_overrides() {
+    let no_target = Some(
+        "add `target: LOG_TARGET` to each log line, so that the filter spanmill_overrides selects it",
+    );
+    for (name, code, want) in [
+        ("target", "tracing::warn!(\n    target: LOG_TARGET,", None),
+        ("default target", "tracing::warn!(%error,", no_target),
+        ("imported macro", "debug!(\"text\");", no_target),
+        (
+            "released prefix",
+            "const LOG_TARGET: &str = \"spanmill_overrides::usage_store\";",
+            None,
+        ),
+        (
+            "other prefix",
+            "const LOG_TARGET: &str = \"spanmill_tenant_store::usage_store\";",
+            Some("LOG_TARGET must start with spanmill_overrides"),
+        ),
+    ] {
+        let root = workspace(&[("pkg/tenants/tenant-store", WITH_LINTS)]);
+        write(root.path(), "pkg/tenants/tenant-store/src/lib.rs", code);
+        let found = check(root.path()).unwrap();
+        let found: Vec<&str> = found.iter().map(|it| it.problem.as_str()).collect();
+        assert_eq!(found, want.as_slice(), "{name}");
+    }
 }
 
 #[test]

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use document_store::config::StoreConfig;
 use model::Clock;
-use overrides::UsageStore;
 use tempfile::TempDir;
+use tenant_store::UsageStore;
 
 use super::cluster::{Cluster, Options, TICK_MS};
 use super::node::{COLLECTION_INTERVAL_MS, Node};

@@ -25,7 +25,6 @@ use node::cluster::{HomeCalls, PeerOverrides, ScrapeProxy, StreamCalls};
 use node::operator_commands::OperatorCommands;
 use node::push_services::{NodePushService, PUSH_SERVICE, push_record_routes};
 use node::readiness::Stage;
-use overrides::StoredLayers;
 use query_api::TraceqlApi;
 use query_api::span_queries::SpanQueries;
 use scheduler::{MemoryLimit, Scheduler};
@@ -36,6 +35,7 @@ use server::{
     RequestMetrics, Tenancy,
 };
 use telemetry::Expected as _;
+use tenant_store::StoredLayers;
 
 use crate::config::AppConfig;
 use crate::listeners::ports::{ListenerKind, OpenListener, Port, UdpPort};

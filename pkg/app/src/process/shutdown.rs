@@ -300,7 +300,7 @@ async fn write_usage(role: &GeneratorRole, has_offered_all: bool, limit: Duratio
         return false;
     };
     let written = timeout(limit, Box::pin(usage.close(has_offered_all))).await;
-    let Err(error) = written.unwrap_or(Err(overrides::StoreError::TimedOut)) else {
+    let Err(error) = written.unwrap_or(Err(document_store::StoreError::TimedOut)) else {
         return false;
     };
     let error = error_chain(&error);

@@ -5,10 +5,11 @@ use model::Clock;
 use node::ShutdownGroup;
 use node::cluster::Cluster;
 use node::memory_limit::ProcessMemory;
-use overrides::{Overrides, OverridesSources, StoredLayers, StoredLayersDependencies};
+use overrides::{Overrides, OverridesSources};
 use ring::Ring;
 use scheduler::Scheduler;
 use server::{Authentication, MemoryBudget, Tenancy};
+use tenant_store::{StoredLayers, StoredLayersDependencies};
 
 use super::cluster;
 use crate::component_metrics::ComponentMetrics;
@@ -68,7 +69,7 @@ impl<'a> Common<'a> {
         let dependencies = StoredLayersDependencies {
             storage: &config.storage.path,
             overrides: &overrides,
-            metrics: &metrics.overrides,
+            metrics: &metrics.tenant_store,
             clock: &clock,
             tasks,
             shutdown,

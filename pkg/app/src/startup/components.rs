@@ -10,8 +10,9 @@ use node::clock_monitor::ClockMonitor;
 use node::memory_limit;
 use node::push_services::NodePushService;
 use node::readiness::Readiness;
-use overrides::{OVERRIDES_DIR, UsageSources};
+use overrides::OVERRIDES_DIR;
 use server::NodeAuthentication;
+use tenant_store::UsageSources;
 
 use super::common::Common;
 use super::generator_role::{self, STATE_DIR};

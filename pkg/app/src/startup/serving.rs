@@ -52,7 +52,7 @@ pub(super) fn process_state(
             .concat()
         }),
         authentication: common.authentication.clone(),
-        overrides_store: common.metrics.overrides.store_failures(),
+        overrides_store: common.metrics.tenant_store.store_failures(),
         block_storage: common.metrics.block_storage.store_failures(),
     }
 }

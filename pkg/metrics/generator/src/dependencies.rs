@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use diagnostics::ActivityMemory;
 use model::Clock;
-use overrides::{Overrides, UsageStore};
+use overrides::Overrides;
 use remote_write::RemoteWrite;
 use scheduler::Scheduler;
 use span_store::SpanStore;
+use tenant_store::UsageStore;
 
 use crate::metrics::GeneratorMetrics;
 

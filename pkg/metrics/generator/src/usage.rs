@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use api::processors::ProcessorKind;
 use model::{PushOutcome, TenantId};
-use overrides::UsageStore;
 use parking_lot::Mutex;
 use processors::span_ledger::Ledger;
 use prost::Message;
+use tenant_store::UsageStore;
 
 /// The usage of one tenant on one generator.
 #[derive(Debug)]

@@ -2,11 +2,11 @@
 //!
 //! Shared by the fuzz target and the test that replays its corpus.
 
+use document_store::MAX_DOCUMENT_BYTES;
 use model::TenantId;
 use settings::Problems;
 use spanmill_overrides::{
-    MAX_DOCUMENT_BYTES, OverridesConfig, OverridesSources, UserDocument, check_runtime_file,
-    inspect_tenant,
+    OverridesConfig, OverridesSources, UserDocument, check_runtime_file, inspect_tenant,
 };
 
 /// How an input was parsed.

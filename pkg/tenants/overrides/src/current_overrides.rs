@@ -219,7 +219,7 @@ impl Overrides {
 /// Updates by the API for tenants.
 impl Overrides {
     /// Replaces the API layers of some tenants. `None` removes a tenant's layer.
-    pub(crate) fn set_api_layers(&self, changes: Vec<(TenantId, Option<Arc<Layer>>)>) {
+    pub fn set_api_layers(&self, changes: Vec<(TenantId, Option<Arc<Layer>>)>) {
         if changes.is_empty() {
             return;
         }
@@ -231,7 +231,7 @@ impl Overrides {
     }
 
     /// Shows a tenant's own stored settings as rejected, until its layer is replaced.
-    pub(crate) fn reject_own_document(&self, tenant: &TenantId, problems: &Problems) {
+    pub fn reject_own_document(&self, tenant: &TenantId, problems: &Problems) {
         let reason = format!(
             "the tenant's own settings are invalid: {:.1000}",
             problems.summary()
@@ -241,19 +241,19 @@ impl Overrides {
     }
 
     /// Returns the state that a tenant would have with another layer of its own.
-    pub(crate) fn with_own_layer(&self, tenant: &TenantId, layer: Option<Arc<Layer>>) -> Snapshot {
+    pub fn with_own_layer(&self, tenant: &TenantId, layer: Option<Arc<Layer>>) -> Snapshot {
         let mut candidate = self.0.snapshot.load().of_tenant(tenant);
         candidate.set_api_layer(tenant, layer);
         candidate
     }
 
     /// Returns a problem for each forwarder name that is not configured.
-    pub(crate) fn unknown_forwarders(&self, names: &[String]) -> Vec<Problem> {
+    pub fn unknown_forwarders(&self, names: &[String]) -> Vec<Problem> {
         unknown_forwarders(names, &self.0.rules.load().forwarders).collect()
     }
 
     /// Returns whether the tenant's entry in the runtime file, or the operator's layer, sets a key.
-    pub(crate) fn runtime_file_sets(&self, tenant: &TenantId, keys: &[&str]) -> bool {
+    pub fn runtime_file_sets(&self, tenant: &TenantId, keys: &[&str]) -> bool {
         let snapshot = self.0.snapshot.load();
         snapshot.layers.named(Some(tenant)).any(|(name, layer)| {
             matches!(name, LayerName::Tenant | LayerName::Operator) && sets(layer, keys)

@@ -154,11 +154,6 @@ fn lines(problems: &Problems) -> String {
     lines.join("\n")
 }
 
-/// Returns the error for a field of a request.
-pub(crate) fn invalid(field: &str, message: impl Into<String>) -> UserOverridesError {
-    UserOverridesError::Invalid(Problem::new(field, message).into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,13 +2,13 @@
 
 use serde_json::Value;
 
-/// Splits a dotted path of this crate into its keys.
-pub(crate) fn keys(path: &str) -> Vec<&str> {
+/// Splits a dotted path into its keys, none of which may contain a dot.
+pub fn keys(path: &str) -> Vec<&str> {
     path.split('.').collect()
 }
 
 /// Calls `visit` with the path of each value that is not a mapping with keys.
-pub(crate) fn visit_leaves<'a>(
+pub fn visit_leaves<'a>(
     value: &'a Value,
     keys: &mut Vec<&'a str>,
     visit: &mut impl FnMut(&[&str], &Value),

@@ -62,7 +62,7 @@ const ALIASES: [(&str, &str, &str); 2] = [
 
 /// One checked layer, in the overrides layout.
 #[derive(Clone, Debug)]
-pub(crate) struct Layer {
+pub struct Layer {
     node: Node,
     author: Author,
     /// Whether the layer applies to several tenants, whose other layers differ.

@@ -1,9 +1,8 @@
 //! Metrics about overrides, all named `spanmill_overrides_*`.
 
 use prometheus_client::metrics::gauge::Gauge;
-use telemetry::{MetricsRegistry, StoreFailures, gauge_value};
+use telemetry::{MetricsRegistry, gauge_value};
 
-use crate::follower::metrics::UserConfigurableMetrics;
 use crate::reload_status::ReloadResult;
 use crate::snapshot::Snapshot;
 
@@ -13,7 +12,6 @@ pub struct OverridesMetrics {
     reload_failed: Gauge,
     tenants: Gauge,
     refused_entries: Gauge,
-    pub(crate) user_configurable: UserConfigurableMetrics,
 }
 
 impl OverridesMetrics {
@@ -21,7 +19,6 @@ impl OverridesMetrics {
     pub fn register(registry: &mut MetricsRegistry) -> Self {
         let registry = registry.sub_registry_with_prefix("overrides");
         Self {
-            user_configurable: UserConfigurableMetrics::register(registry),
             reload_failed: registry.add(
                 "reload_failed",
                 "1 if the runtime file, one of its entries or plans, or a stored document of an operator is invalid, so that the last valid settings stay in force",
@@ -35,11 +32,6 @@ impl OverridesMetrics {
                 "Invalid entries and plans of the runtime file, and stored documents of operators; their last valid version stays in force, or none",
             ),
         }
-    }
-
-    /// Returns the current failures of the store.
-    pub fn store_failures(&self) -> StoreFailures {
-        self.user_configurable.store_failing.clone()
     }
 
     pub(crate) fn update(&self, snapshot: &Snapshot) {

@@ -28,8 +28,10 @@ use crate::runtime_file::RuntimeFile;
 const MAX_REMOVED_PLANS: usize = 20;
 
 /// The settings of all tenants at one point in time. Each change clones it, so clones share the large maps.
+///
+/// Other crates get one only as the preview of a change, with the settings of one tenant.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Snapshot {
+pub struct Snapshot {
     /// Settings of tenants with a layer of their own.
     pub(crate) tenants: TenantMap<TenantConfig>,
     /// Settings of all other tenants.
@@ -272,7 +274,7 @@ impl Snapshot {
     }
 
     /// Returns the settings of a tenant.
-    pub(crate) fn for_tenant(&self, tenant: &TenantId) -> &Arc<TenantConfig> {
+    pub fn for_tenant(&self, tenant: &TenantId) -> &Arc<TenantConfig> {
         self.tenants.get(tenant).unwrap_or(&self.default)
     }
 

@@ -1,7 +1,7 @@
 //! A tenant's own settings as a JSON document: parsing, merge patches and the stored format.
 
-pub(crate) mod allow_list;
-pub(crate) mod document_limits;
+pub mod allow_list;
+pub mod document_limits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub struct ChangedSetting {
     /// Dotted path.
     pub path: String,
     /// The keys of the path, which may contain dots.
-    pub(crate) keys: Vec<String>,
+    pub keys: Vec<String>,
     /// Previous value; `None` if it was not set.
     pub before: Option<Value>,
     /// New value; `None` if it is no longer set.
@@ -56,12 +56,12 @@ pub struct ChangedSetting {
 
 impl UserDocument {
     /// Creates a document without settings.
-    pub(crate) fn empty() -> Self {
+    pub fn empty() -> Self {
         Self(Value::Object(Map::new()))
     }
 
     /// Wraps the settings of any layer, to compare them.
-    pub(crate) fn unchecked(settings: Map<String, Value>) -> Self {
+    pub fn unchecked(settings: Map<String, Value>) -> Self {
         Self(settings.into())
     }
 
@@ -85,10 +85,7 @@ impl UserDocument {
     }
 
     /// Returns the result of [`UserDocument::patched`] and its layer, with compiled regular expressions.
-    pub(crate) fn patched_with_layer(
-        &self,
-        patch: &[u8],
-    ) -> Result<(Self, Layer), UserOverridesError> {
+    pub fn patched_with_layer(&self, patch: &[u8]) -> Result<(Self, Layer), UserOverridesError> {
         let patch = object(patch)?;
         check_size(&patch).map_err(UserOverridesError::Invalid)?;
         document_limits::check_lengths(&patch, "").map_err(UserOverridesError::Invalid)?;
@@ -107,7 +104,7 @@ impl UserDocument {
     /// # Errors
     ///
     /// If the bytes are not JSON or have an unknown format.
-    pub(crate) fn from_stored(bytes: &[u8]) -> Result<Option<Self>, Problems> {
+    pub fn from_stored(bytes: &[u8]) -> Result<Option<Self>, Problems> {
         let stored: Value = serde_json::from_slice(bytes)
             .map_err(|error| Problem::new("", format!("is not JSON: {error}")))?;
         if stored.is_null() {
@@ -127,7 +124,7 @@ impl UserDocument {
     /// The bytes end in whitespace that encodes the nonce, so that no two writes store the same
     /// bytes. Object stores such as S3 derive ETags from the content. Without a nonce, equal
     /// settings would have equal ETags, and a writer could not recognise its own write.
-    pub(crate) fn to_stored(document: Option<&Self>, nonce: u64) -> Bytes {
+    pub fn to_stored(document: Option<&Self>, nonce: u64) -> Bytes {
         let mut text = document.map_or("null".to_owned(), |document| document.0.to_string());
         text.push('\n');
         let blank = |bit: u32| if nonce >> bit & 1 == 0 { ' ' } else { '\t' };
@@ -142,7 +139,7 @@ impl UserDocument {
     /// # Errors
     ///
     /// All problems, each with its dotted path.
-    pub(crate) fn layer(&self) -> Result<Layer, Problems> {
+    pub fn layer(&self) -> Result<Layer, Problems> {
         check_size(&self.0)?;
         check_allowed(&self.0)?;
         let expressions = document_limits::expressions(&self.0)?;
@@ -160,7 +157,7 @@ impl UserDocument {
     }
 
     /// Returns the settings that differ between two documents, sorted by path.
-    pub(crate) fn changes(before: Option<&Self>, after: Option<&Self>) -> Vec<ChangedSetting> {
+    pub fn changes(before: Option<&Self>, after: Option<&Self>) -> Vec<ChangedSetting> {
         let (before, after) = (settings_of(before), settings_of(after));
         let paths: BTreeSet<_> = before.keys().chain(after.keys()).collect();
         let change = |path: &Vec<String>| {
@@ -176,7 +173,7 @@ impl UserDocument {
     }
 
     /// Returns the names of the forwarders in the document.
-    pub(crate) fn forwarders(&self) -> Vec<String> {
+    pub fn forwarders(&self) -> Vec<String> {
         let names = self.0.get("forwarders").and_then(Value::as_array);
         let names = names.into_iter().flatten().filter_map(Value::as_str);
         names.map(str::to_owned).collect()
@@ -225,7 +222,7 @@ fn object(body: &[u8]) -> Result<Value, UserOverridesError> {
 }
 
 /// Rejects documents with too many values.
-pub(crate) fn check_size(document: &Value) -> Result<(), Problems> {
+pub fn check_size(document: &Value) -> Result<(), Problems> {
     check_depth(document)?;
     let values = values_in(document);
     if values <= MAX_VALUES {
@@ -267,7 +264,7 @@ fn tree(document: &Value) -> Node {
 }
 
 /// Returns the document with canonical key names.
-pub(crate) fn canonical(document: &Value) -> Node {
+pub fn canonical(document: &Value) -> Node {
     let mut node = tree(document);
     rename_aliases(&mut node);
     node

@@ -8,10 +8,10 @@ use api::accounts::AccountResponse;
 use api::attention::{AttentionItem, AttentionKind};
 use api::tenants::RejectedRequests;
 use model::TenantId;
-use overrides::{Accounts, OperatorOverrides, StoredToken};
 use server::Authentication;
 use server::authentication::{AccessError, IssuedToken, KnownToken};
 use settings::Secret;
+use tenant_store::{Accounts, OperatorOverrides, StoredToken};
 
 use crate::request_origin::role_of;
 

@@ -14,17 +14,16 @@ use axum::http::header::{ETAG, RETRY_AFTER};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
+use document_store::{IfMatch, MAX_DOCUMENT_BYTES};
 use model::TenantId;
-use overrides::{
-    Attribution, DryRun, IfMatch, MAX_DOCUMENT_BYTES, OperatorChange, OperatorOverrides,
-    UserOverridesError,
-};
+use overrides::UserOverridesError;
 use scheduler::{JobClass, Scheduler};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::body_reader::BODY_READ_TIMEOUT;
 use server::{Access, read_body};
 use telemetry::error_chain;
+use tenant_store::{Attribution, DryRun, OperatorChange, OperatorOverrides};
 
 use crate::api_routes::errors::{API_OFF, OTHER_VERSION, STORE_FULL, TOO_LARGE};
 use crate::api_routes::{ApiRoutes, Operation};
@@ -52,7 +51,7 @@ pub struct OperatorApi {
     /// The stored settings.
     pub layer: OperatorOverrides,
     /// The stored usage.
-    pub usage: overrides::UsageStore,
+    pub usage: tenant_store::UsageStore,
     /// Estimates series.
     pub tenants: Tenants,
     /// Runs the jobs.

@@ -6,10 +6,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::overrides::{
-    Change, Changed, IfMatch, MAX_DOCUMENT_BYTES, StoredOverrides, UserOverrides,
-    UserOverridesError, Version,
-};
+use ::overrides::UserOverridesError;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Query, State};
@@ -17,6 +14,7 @@ use axum::http::header::{CONTENT_TYPE, ETAG, IF_MATCH, RETRY_AFTER, WARNING};
 use axum::http::{HeaderMap, Method, Request, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse, Response};
 use axum::routing::any;
+use document_store::{IfMatch, MAX_DOCUMENT_BYTES, Version};
 use model::TenantId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -24,6 +22,7 @@ use serde_json::{Value, json};
 use server::body_reader::BODY_READ_TIMEOUT;
 use server::{Access, Route, RouteTable, Tenancy, read_body};
 use telemetry::{Expected as _, LogThrottle};
+use tenant_store::{Change, Changed, StoredOverrides, UserOverrides};
 
 use self::change_rate_limit::{BURST, ChangePermit, ChangeRateLimiter};
 use crate::rejection::Rejection;

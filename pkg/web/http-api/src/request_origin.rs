@@ -8,9 +8,10 @@ use api::accounts::TokenRole;
 use axum::extract::FromRequestParts;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use overrides::{Attribution, TenantRights, UserOverridesError};
+use overrides::UserOverridesError;
 use server::PeerAddress;
 use server::authentication::{PeerIdentity, Permissions, Role, SignedIn};
+use tenant_store::{Attribution, TenantRights};
 
 /// The sender of a request. Handlers take it as an argument.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use overrides::StoredLayers;
+use tenant_store::StoredLayers;
 use tokio::time::timeout;
 
 use super::Cluster;

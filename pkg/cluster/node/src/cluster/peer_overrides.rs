@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use overrides::{CopyCursor, CopyPages, StoredLayers};
 use parking_lot::Mutex;
 use placement::Member;
 use server::{DeclaredRouter, NodeAuthentication};
+use tenant_store::{CopyCursor, CopyPages, StoredLayers};
 use tokio::time::sleep;
 use tonic::Status;
 

@@ -16,13 +16,13 @@ use axum::response::Response;
 use generator::{Generator, TenantDeletion, TenantDeletionError};
 use http::Method;
 use model::TenantId;
-use overrides::{Accounts, Tombstone};
 use parking_lot::RwLock;
 use server::Tenancy;
 use server::authentication::{
     AccessError, AuthenticationMetrics, Permissions, RequiredAccess, Role, SignedIn,
 };
 use telemetry::LogThrottle;
+use tenant_store::{Accounts, Tombstone};
 
 use super::deletion_files::DeletionFileError;
 use super::tenant_timestamps::TenantTimestamps;

@@ -178,10 +178,10 @@ async fn tenant_allowed_during_its_deletion_can_send_again() {
     assert!(node.takes(&tenant).await);
 }
 
-fn stored(deleted_ms: u64, allowed_ms: u64) -> overrides::Tombstones {
+fn stored(deleted_ms: u64, allowed_ms: u64) -> tenant_store::Tombstones {
     [(
         "acme".to_owned(),
-        overrides::Tombstone {
+        tenant_store::Tombstone {
             deleted_ms,
             allowed_ms,
         },

@@ -20,7 +20,7 @@ impl Overrides {
     /// # Errors
     ///
     /// All problems, each with its dotted path.
-    pub(crate) fn with_operator_document(
+    pub fn with_operator_document(
         &self,
         tenant: &TenantId,
         document: &Value,
@@ -49,7 +49,7 @@ impl Overrides {
     }
 
     /// Returns the state that a tenant has with a stored document, which may have become invalid.
-    pub(crate) fn with_stored_document(&self, tenant: &TenantId, document: Value) -> Snapshot {
+    pub fn with_stored_document(&self, tenant: &TenantId, document: Value) -> Snapshot {
         let mut state = self.0.snapshot.load().of_tenant(tenant);
         load(
             &mut state,
@@ -106,7 +106,7 @@ impl Overrides {
     }
 
     /// Returns the paths of a plan's settings that the tenant's entry or an operator's document override.
-    pub(crate) fn overridden_in_plan(
+    pub fn overridden_in_plan(
         &self,
         tenant: &TenantId,
         plan: &str,

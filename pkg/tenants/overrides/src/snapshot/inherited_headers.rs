@@ -74,7 +74,7 @@ pub(crate) fn warnings<'a>(
 impl Snapshot {
     /// Rejects the operator's layer of a tenant if inherited headers would reach a server that only this layer
     /// names. `unchanged` returns the state without the change, whose exposures may continue.
-    pub(crate) fn check_inherited_headers(
+    pub fn check_inherited_headers(
         &self,
         tenant: &TenantId,
         unchanged: impl FnOnce() -> Self,

@@ -65,7 +65,7 @@ struct Subject<'a> {
 
 impl SettingWarning {
     /// Returns what identifies the warning. Its place does not, because lines move when the file is edited.
-    pub(crate) fn identity(&self) -> (Option<&TenantId>, LayerName, &str, &str) {
+    pub fn identity(&self) -> (Option<&TenantId>, LayerName, &str, &str) {
         (self.tenant.as_ref(), self.layer, &self.path, &self.message)
     }
 }
@@ -165,7 +165,7 @@ impl Warnings {
 
 impl Snapshot {
     /// Returns the warnings that affect a tenant, or all warnings.
-    pub(crate) fn setting_warnings(&self, only: Option<&TenantId>) -> Vec<SettingWarning> {
+    pub fn setting_warnings(&self, only: Option<&TenantId>) -> Vec<SettingWarning> {
         let Warnings { shared, tenants } = self.found_warnings.as_ref();
         let mut all = Vec::from_iter(shared.iter());
         if let Some(tenant) = only {

@@ -66,7 +66,7 @@ pub(crate) fn forbidden_paths(document: &Value) -> Vec<String> {
 }
 
 /// Returns whether a tenant may set the key at a path.
-pub(crate) fn is_allowed(keys: &[&str]) -> bool {
+pub fn is_allowed(keys: &[&str]) -> bool {
     let covers =
         |allowed: &&str| overlaps(allowed, keys) && allowed.split('.').count() <= keys.len();
     ALLOWED.iter().any(covers)
@@ -82,7 +82,7 @@ fn overlaps(allowed: &str, keys: &[&str]) -> bool {
 }
 
 /// Returns the part of a document that tenants may set.
-pub(crate) fn allowed_part(document: &Value) -> Value {
+pub fn allowed_part(document: &Value) -> Value {
     let mut part = Value::Object(Map::new());
     for path in ALLOWED {
         let value = path

@@ -109,7 +109,7 @@ pub(crate) fn compile(expressions: &[Expression]) -> Result<(), Problems> {
 }
 
 /// Rejects the first key or text that is too long. This comes before other checks, whose problems repeat the keys.
-pub(crate) fn check_lengths(value: &Value, path: &str) -> Result<(), Problems> {
+pub fn check_lengths(value: &Value, path: &str) -> Result<(), Problems> {
     let check = |what: &str, length: usize, limit: usize| {
         if length <= limit {
             return Ok(());

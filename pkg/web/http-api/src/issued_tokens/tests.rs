@@ -8,10 +8,7 @@ use axum::body::Body;
 use axum::routing::post;
 use lifecycle::{Shutdown, TaskGroup};
 use model::Clock;
-use overrides::{
-    AccountChange, Attribution, OperatorChange, Overrides, OverridesConfig, OverridesMetrics,
-    StoredLayers, StoredLayersDependencies, TenantConfig,
-};
+use overrides::{Overrides, OverridesConfig, TenantConfig};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -20,6 +17,10 @@ use server::authentication::{
     AuthenticationMetrics, CredentialConfig, RequiredAccess, Role, hash_token,
 };
 use server::{AuthenticationConfig, NodeAuthenticationConfig, Tenancy};
+use tenant_store::{
+    AccountChange, Attribution, OperatorChange, StoredLayers, StoredLayersDependencies,
+    TenantStoreMetrics,
+};
 use tower::ServiceExt as _;
 
 use super::*;
@@ -63,7 +64,7 @@ impl Process {
         config.operator_api.enabled = true;
         let (overrides, metrics) = (
             Overrides::fixed(TenantConfig::default()),
-            OverridesMetrics::default(),
+            TenantStoreMetrics::default(),
         );
         let dependencies = StoredLayersDependencies {
             storage,
@@ -263,7 +264,7 @@ async fn forall_steps_accounts_and_tokens_agree_with_a_plain_model() {
                         json!({"settings": {"metrics_generator": {"max_active_series": now}}});
                     let change = OperatorChange::Replace(from_value(request).unwrap());
                     layer
-                        .change(id, &change, Some(&overrides::IfMatch::Any), author)
+                        .change(id, &change, Some(&document_store::IfMatch::Any), author)
                         .await
                         .unwrap();
                 }

@@ -9,9 +9,10 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use model::TenantId;
-use overrides::{AccountChange, UserOverridesError};
+use overrides::UserOverridesError;
 use server::Access;
 use server::authentication::{hash_token, new_token};
+use tenant_store::AccountChange;
 
 use super::{CHANGE, OperatorApi, enabled};
 use crate::api_routes::errors::{API_OFF, NOT_JSON, STORE_FULL, UNKNOWN_TOKEN};

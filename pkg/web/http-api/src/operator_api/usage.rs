@@ -7,11 +7,11 @@ use axum::http::StatusCode;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use model::TenantId;
-use overrides::{Month, UsageStore};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use server::Access;
 use telemetry::error_chain;
+use tenant_store::{Month, UsageStore};
 
 use super::OperatorApi;
 use crate::api_routes::errors::API_OFF;

@@ -16,10 +16,11 @@ use base64::engine::general_purpose::STANDARD;
 use model::TenantId;
 use node::cluster::{gather, merge_responses};
 use node::rpc::{Audience, Call, NodeMethod};
-use overrides::{DryRun, HistogramMode, ProposedLayer, TenantConfig};
+use overrides::{HistogramMode, TenantConfig};
 use registry::{Limits, Survey};
 use scheduler::JobClass;
 use serde::{Deserialize, Serialize};
+use tenant_store::{DryRun, ProposedLayer};
 
 use self::series_estimate::{Comparison, Replaced};
 use super::Tenants;

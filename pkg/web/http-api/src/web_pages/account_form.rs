@@ -12,8 +12,8 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use model::TenantId;
 use node::readiness::Stage;
-use overrides::AccountChange;
 use serde::Deserialize;
+use tenant_store::AccountChange;
 use ui::Frame;
 
 use super::settings_form::{disabled, read_form};

@@ -9,11 +9,13 @@ use api::accounts::AccountResponse;
 use axum::extract::{Query, Request, State};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Redirect, Response};
+use document_store::IfMatch;
 use model::TenantId;
-use overrides::{Change, DryRun, IfMatch, UserOverridesError};
+use overrides::UserOverridesError;
 use serde_json::{Map, Value};
 use server::authentication::{Role, hash_token, new_token};
 use server::{Access, RouteTable};
+use tenant_store::{Change, DryRun};
 use tokio::time::timeout;
 use ui::change_settings::{Input, Outcome, own};
 

@@ -6,12 +6,13 @@ use api::overrides::{ChangeRequest, ChangeResponse, RollbackRequest, first_remov
 use axum::extract::{Query, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
-use overrides::{IfMatch, MAX_DOCUMENT_BYTES, OperatorChange};
+use document_store::{IfMatch, MAX_DOCUMENT_BYTES};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use server::authentication::is_own_browser_form;
 use server::body_reader::BODY_READ_TIMEOUT;
 use server::read_body;
+use tenant_store::OperatorChange;
 use tokio::time::timeout;
 use ui::change_settings::{self, Form, Input, NO_PLAN, Outcome, PATH, UNSET_PLAN};
 

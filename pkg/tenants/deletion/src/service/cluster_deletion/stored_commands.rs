@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use api::tenants::NotRemoved;
+use document_store::StoreError;
 use model::TenantId;
-use overrides::{StoreError, Tombstone, TombstoneStore, Tombstones};
 use telemetry::{LogThrottle, error_chain};
+use tenant_store::{Tombstone, TombstoneStore, Tombstones};
 use tokio::time::sleep;
 
 use super::catch_up::POLL_INTERVAL;

@@ -1,0 +1,267 @@
+//! Exports and imports the record of a tenant. Its history has the tenant's own settings, too.
+
+use std::collections::BTreeSet;
+
+use api::accounts::TokenRole;
+use api::backup::{BackupPart, ImportResponse};
+use api::overrides::ChangedLayer;
+use document_store::{PATCH_ATTEMPTS, PutError, StoreError, back_off};
+use model::TenantId;
+use overrides::{UserDocument, UserOverridesError};
+
+use super::OperatorOverrides;
+use super::proposal::validate;
+use crate::attribution::Attribution;
+use crate::error::invalid;
+use crate::record::timed_settings::TimedSettings;
+use crate::record::{self, Entry, Record};
+use crate::record_store::Loaded;
+use crate::tombstones::Tombstone;
+
+/// The effect of a tenant's import.
+#[derive(Debug, Default)]
+pub struct ImportPlan {
+    /// The deletion and the readmission that the caller has to apply before [`OperatorOverrides::import`].
+    pub tombstone: Tombstone,
+    /// The roles of the tokens in the record.
+    pub roles: Vec<TokenRole>,
+    /// The result of a dry run.
+    pub response: ImportResponse,
+    /// `None` if the stored record stays.
+    record: Option<Record>,
+    /// The operator's settings after the merge; `None` if they are invalid, so that the present ones stay.
+    settings: Option<TimedSettings>,
+}
+
+impl OperatorOverrides {
+    /// Lists the tenants that have anything in the store. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// If the store fails, or is not the right one.
+    pub async fn stored_tenants(&self) -> Result<BTreeSet<TenantId>, StoreError> {
+        let follower = self.follower();
+        follower.store.check_shared()?;
+        let mut listed = follower.store.list().await?;
+        // An empty backup would replace a good one.
+        if listed.is_empty() && !follower.layer.accounts.tenants().is_empty() {
+            return Err(StoreError::Empty);
+        }
+        if let Some(own) = &self.own {
+            listed.extend(own.follower().store.list().await?);
+        }
+        Ok(listed.into_iter().map(|(tenant, _)| tenant).collect())
+    }
+
+    /// Returns the content of a tenant's part. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// If the store fails, or the record is damaged.
+    pub async fn export(&self, tenant: &TenantId) -> Result<String, UserOverridesError> {
+        let record = self.records.load(tenant).await?.record;
+        Ok(String::from_utf8_lossy(&record.into_bytes(0)).into_owned())
+    }
+
+    /// Returns whether a person has changed a tenant's record after a time. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// If the store fails, or the record is damaged.
+    pub async fn is_changed_after(
+        &self,
+        tenant: &TenantId,
+        time_ms: u64,
+    ) -> Result<bool, StoreError> {
+        let changed_ms = self.records.load(tenant).await?.record.changed_ms();
+        Ok(changed_ms.is_some_and(|it| it.unsigned_abs() > time_ms))
+    }
+
+    /// Compares a tenant's part with its record and its tombstone `known`. The caller must be a job. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// If the part is invalid, or the store fails.
+    pub async fn plan_import(
+        &self,
+        tenant: &TenantId,
+        part: &BackupPart,
+        known: Tombstone,
+    ) -> Result<ImportPlan, UserOverridesError> {
+        let mut backup: Record = record::parse(part.content.as_bytes())
+            .map_err(|problems| invalid("content", problems.summary()))?;
+        // Later changes are checked against the last entry, so that must not differ from what is checked here.
+        if backup.settings != backup.current(ChangedLayer::Operator) {
+            return Err(invalid(
+                "content",
+                "the settings are not those of the history; export it again",
+            ));
+        }
+        let saved = Tombstone {
+            deleted_ms: part.deleted_ms,
+            allowed_ms: part.allowed_ms,
+        };
+        let mut plan = ImportPlan::default();
+        let mut warn = |text: &str| plan.response.warnings.push(text.to_owned());
+        if known.last_ms() > saved.last_ms() {
+            warn(
+                "The tenant is left out, because it was deleted or allowed again after the backup.",
+            );
+            return Ok(plan);
+        }
+        let mut loaded = self.records.load(tenant).await?;
+        if saved.last_ms() > known.last_ms() {
+            let is_older = loaded
+                .record
+                .changed_ms()
+                .map(|it| it.unsigned_abs() < saved.deleted_ms);
+            if saved.is_deleted() && is_older == Some(false) {
+                warn(
+                    "The backup has this tenant as deleted. It stays, because it was changed here since; delete it yourself if it should not.",
+                );
+                return Ok(plan);
+            }
+            // Without an older record, the data of a readmitted id belongs to its present customer.
+            if saved.deleted_ms > known.last_ms() && is_older.unwrap_or(saved.is_deleted()) {
+                warn(
+                    "The import deletes this tenant with all data that it has here, because the backup has its deletion.",
+                );
+                plan.tombstone.deleted_ms = saved.deleted_ms;
+                loaded.record = Record::default();
+            }
+            plan.tombstone.allowed_ms = saved.allowed_ms;
+            plan.response.is_changed = true;
+        }
+        if saved.is_deleted() {
+            return Ok(plan);
+        }
+        if self.own.is_none() {
+            if !backup.current(ChangedLayer::Api).permanent.is_empty() {
+                warn(
+                    "The tenant's own settings are left out. Set overrides.user_configurable_overrides.enabled, and import again.",
+                );
+            }
+            backup.remove_own_settings();
+        } else if backup.has_undated_own_settings() && loaded.record.version(ChangedLayer::Api) > 0
+        {
+            // They have the time of the export, and would replace settings that are newer.
+            backup.remove_own_settings();
+        }
+        backup.expire(self.records.now_ms());
+        let merged = loaded.record.merged_with(&backup, &Attribution::default());
+        if merged == loaded.record {
+            return Ok(plan);
+        }
+        self.check_tenant_limit(&loaded)?;
+        if loaded.record.diverges_from(&backup) {
+            warn(
+                "The tenant has other changes here than in the backup. The later settings apply; check them.",
+            );
+        }
+        // Settings can become invalid while they are stored. That must not keep the tenant's tokens from being restored.
+        plan.settings = Some(merged.settings.clone());
+        for layer in [ChangedLayer::Operator, ChangedLayer::Api] {
+            let present = loaded.record.current(layer);
+            let entry = Entry {
+                layer,
+                settings: merged.current(layer),
+                ..Entry::default()
+            };
+            if entry.settings != present
+                && let Err(error) = validate(&self.overrides, tenant, entry, present)
+            {
+                scheduler::checkpoint()?;
+                plan.response.invalid_settings.push(error.to_string());
+                match layer {
+                    ChangedLayer::Operator => plan.settings = None,
+                    ChangedLayer::Api => backup.remove_own_settings(),
+                }
+            }
+        }
+        let tokens = backup.account.iter().flat_map(|account| &account.tokens);
+        plan.roles = tokens.flat_map(|token| token.roles.clone()).collect();
+        plan.response.is_changed |=
+            loaded.record.merged_with(&backup, &Attribution::default()) != loaded.record;
+        plan.record = Some(backup);
+        Ok(plan)
+    }
+
+    /// Merges the record of a plan into the stored one. If canceled, a repeated import completes it.
+    ///
+    /// # Errors
+    ///
+    /// If the store fails.
+    pub async fn import(
+        &self,
+        tenant: &TenantId,
+        plan: &ImportPlan,
+        author: &Attribution,
+    ) -> Result<(), UserOverridesError> {
+        let Some(backup) = &plan.record else {
+            return Ok(());
+        };
+        let _write_lock = self.write_locks.lock(tenant).await?;
+        for attempt in 0..PATCH_ATTEMPTS {
+            back_off(attempt).await;
+            let loaded = self.records.load(tenant).await?;
+            let mut record = loaded.record.merged_with(backup, author);
+            match &plan.settings {
+                _ if record.settings == loaded.record.settings => {}
+                Some(checked) if *checked == record.settings => {}
+                // A concurrent change has led to settings that the plan has not checked.
+                Some(_) => {
+                    return Err(UserOverridesError::Contended {
+                        attempts: attempt + 1,
+                    });
+                }
+                // The history keeps the invalid settings, so that a rollback can restore them when they fit.
+                None => record.push(Entry {
+                    time_ms: record.changed_ms().unwrap_or_default(),
+                    author: author.clone(),
+                    settings: loaded.record.settings.clone(),
+                    ..Entry::default()
+                }),
+            }
+            // Own settings come first. Otherwise a reader would record their absence as a later change.
+            match Box::pin(self.import_own(tenant, &loaded, &record)).await {
+                Ok(()) => {}
+                Err(PutError::Changed) => continue,
+                Err(PutError::Store(error)) => return Err(error.into()),
+            }
+            if record == loaded.record || self.commit(tenant, Loaded { record, ..loaded }).await? {
+                return Ok(());
+            }
+        }
+        Err(UserOverridesError::Contended {
+            attempts: PATCH_ATTEMPTS,
+        })
+    }
+
+    async fn import_own(
+        &self,
+        tenant: &TenantId,
+        loaded: &Loaded,
+        merged: &Record,
+    ) -> Result<(), PutError> {
+        let settings = merged.current(ChangedLayer::Api);
+        let Some(own) = self
+            .own
+            .as_ref()
+            .filter(|_| settings != loaded.record.current(ChangedLayer::Api))
+        else {
+            return Ok(());
+        };
+        let before = own.follower().get(tenant).await?;
+        if before
+            .as_ref()
+            .is_some_and(|it| it.version.to_string() != loaded.own_version)
+        {
+            return Err(PutError::Changed);
+        }
+        let document = Some(settings.permanent)
+            .filter(|it| !it.is_empty())
+            .map(UserDocument::unchecked);
+        let bytes = UserDocument::to_stored(document.as_ref(), rand::random());
+        own.follower().publish(tenant, before.as_ref(), bytes).await
+    }
+}

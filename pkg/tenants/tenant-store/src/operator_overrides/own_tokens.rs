@@ -1,0 +1,144 @@
+//! Attenuation of rights: a tenant issues and revokes only tokens that are no stronger than its own credential.
+//!
+//! The checks use the record that the change replaces. So they hold on all nodes together, and also on a node that has
+//! not heard of a revocation or suspension yet.
+
+use api::accounts::{IssueRequest, TokenRole};
+use overrides::UserOverridesError;
+use overrides::UserOverridesError::Forbidden;
+use settings::duration;
+
+use crate::accounts::{Account, AccountChange};
+use crate::attribution::{Attribution, TenantRights};
+use crate::error::invalid;
+use crate::record::{Record, rfc3339};
+
+/// The number of valid tokens from which a tenant gets no more. Operators need room for theirs.
+const MAX_TOKENS: usize = 24;
+
+/// Maximum number of tokens that a tenant issues in an hour. Revocations need no limit, because each ends a token.
+const MAX_HOURLY_TOKENS: usize = 20;
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// The longest inherited lifetime in milliseconds: 100 years. A certificate can last longer than a duration can express.
+const MAX_LIFETIME_MS: i64 = 100 * 365 * 24 * HOUR_MS;
+
+/// Returns the change that an author may make. A tenant's token without a lifetime expires with its credential.
+pub(super) fn permitted(
+    change: &AccountChange,
+    author: &Attribution,
+    record: &Record,
+    now_ms: i64,
+) -> Result<AccountChange, UserOverridesError> {
+    let Some(rights) = &author.rights else {
+        return Ok(change.clone());
+    };
+    let account = record.account.clone().unwrap_or_default();
+    let rights = in_force(rights, &account, now_ms)?;
+    match change {
+        AccountChange::Issue(request) => {
+            let expires_ms = expiry(request, now_ms)?.or(rights.expires_ms);
+            check_covers(&rights, &request.roles, expires_ms)?;
+            if account
+                .tokens
+                .iter()
+                .filter(|it| it.is_valid(now_ms))
+                .count()
+                >= MAX_TOKENS
+            {
+                let message = format!("You can have {MAX_TOKENS} tokens. Revoke one first.");
+                return Err(invalid("", message));
+            }
+            if record.issued_by_tenant_after(now_ms - HOUR_MS) >= MAX_HOURLY_TOKENS {
+                return Err(UserOverridesError::TooManyNewTokens(MAX_HOURLY_TOKENS));
+            }
+            let lifetime_ms = expires_ms.map(|end_ms| (end_ms - now_ms).min(MAX_LIFETIME_MS));
+            Ok(AccountChange::Issue(IssueRequest {
+                expires_in: lifetime_ms.map(|ms| format!("{ms}ms")),
+                ..request.clone()
+            }))
+        }
+        AccountChange::Revoke(request) => {
+            let token = account.tokens.iter().find(|token| token.id == request.id);
+            let token = token.ok_or(UserOverridesError::UnknownToken)?;
+            check_covers(&rights, &token.roles, token.expires_ms)?;
+            Ok(change.clone())
+        }
+        _ => Err(Forbidden("Only your operator can do this.".to_owned())),
+    }
+}
+
+/// Notes the issuer in the token that a tenant's change has just added.
+pub(super) fn note_issuer(account: &mut Account, change: &AccountChange, author: &Attribution) {
+    if let (AccountChange::Issue(request), Some(rights)) = (change, &author.rights)
+        && let Some((new, others)) = account.tokens.split_last_mut()
+    {
+        new.issued_by.clone_from(&rights.name);
+        let issuer = others
+            .iter()
+            .find(|it| rights.token_id.as_ref() == Some(&it.id));
+        // Otherwise replacing a token that expires soon would end the warning, but not prevent the outage.
+        new.inherits_warning = request.expires_in.is_none()
+            && new.expires_ms.is_some()
+            && issuer.is_none_or(|it| !it.is_short_lived());
+    }
+}
+
+/// Returns what an account leaves of the rights.
+fn in_force(
+    rights: &TenantRights,
+    account: &Account,
+    now_ms: i64,
+) -> Result<TenantRights, UserOverridesError> {
+    if account.is_suspended {
+        let why = "This tenant is suspended. Contact your operator.";
+        return Err(Forbidden(why.to_owned()));
+    }
+    let stored_end_ms = rights.token_id.as_ref().and_then(|id| {
+        let token = account.tokens.iter().find(|token| token.id == *id);
+        token.map_or(Some(now_ms), |token| token.expires_ms)
+    });
+    let expires_ms = rights.expires_ms.into_iter().chain(stored_end_ms).min();
+    if expires_ms.is_some_and(|end_ms| end_ms <= now_ms) {
+        let why = "Your credential has expired or was revoked. Sign in with another one.";
+        return Err(Forbidden(why.to_owned()));
+    }
+    Ok(TenantRights {
+        expires_ms,
+        ..rights.clone()
+    })
+}
+
+/// Rejects a token with a further role or a later expiry.
+fn check_covers(
+    rights: &TenantRights,
+    roles: &[TokenRole],
+    expires_ms: Option<i64>,
+) -> Result<(), UserOverridesError> {
+    let lacking = roles.iter().find(|role| !rights.roles.contains(role));
+    let excess = match (lacking, rights.expires_ms) {
+        (Some(role), _) => format!("has the role {}, which your credential lacks", role.name()),
+        (None, Some(end_ms)) if expires_ms.is_none_or(|ms| ms > end_ms) => {
+            format!(
+                "outlasts your credential, which expires at {}",
+                rfc3339(end_ms)
+            )
+        }
+        _ => return Ok(()),
+    };
+    Err(Forbidden(format!(
+        "The token {excess}. To issue or revoke it, ask your operator."
+    )))
+}
+
+/// Returns the end of the lifetime that a request asks for.
+fn expiry(request: &IssueRequest, now_ms: i64) -> Result<Option<i64>, UserOverridesError> {
+    let lifetime = request
+        .expires_in
+        .as_deref()
+        .map(duration::parse)
+        .transpose();
+    let lifetime = lifetime.map_err(|error| invalid("expires_in", error.to_string()))?;
+    Ok(lifetime.map(|it| now_ms.saturating_add(it.as_millis().try_into().unwrap_or(i64::MAX))))
+}

@@ -1,0 +1,229 @@
+//! The operator's settings in force on this node: applies records, and ends temporary changes.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::overrides::ChangedLayer;
+use model::{Clock, TenantId};
+use overrides::Overrides;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::RawValue;
+use settings::Problems;
+
+use crate::accounts::Account;
+use crate::accounts::applied_accounts::Accounts;
+use crate::dependencies::StoredLayersDependencies;
+use crate::follower::StoredLayer;
+use crate::follower::local_copy::LostChanges;
+use crate::record::timed_settings::TimedSettings;
+use crate::record::{FORMAT_WITH_ACCOUNT, parse};
+
+/// The released name of this module in logs and their filters.
+const LOG_TARGET: &str = "spanmill_overrides::operator_overrides::applied_layer";
+
+/// The name of the local copy in the data directory.
+pub(crate) const COPY_FILE: &str = "operator-overrides.json";
+
+/// Number of the operator's last changes that a copy names, so that nodes can order their copies without clocks.
+const COPIED_CHANGES: usize = 8;
+
+/// The operator's settings of all tenants.
+#[derive(Debug)]
+pub(crate) struct AppliedLayer {
+    pub(crate) clock: Clock,
+    pub(crate) accounts: Arc<Accounts>,
+    overrides: Overrides,
+    /// The settings that have temporary changes. Locked while `overrides` is updated, so that an expiry cannot
+    /// overwrite a newer document.
+    expiring: Mutex<BTreeMap<TenantId, TimedSettings>>,
+}
+
+/// A record with only the times of its history.
+#[derive(Debug, Default, PartialEq, Deserialize)]
+pub(crate) struct AppliedRecord {
+    settings: TimedSettings,
+    account: Option<Account>,
+    #[serde(default)]
+    history: Vec<EntryTime>,
+}
+
+/// A record in a copy. It keeps unknown fields of the settings and the account, because a later version will not fetch
+/// the record again.
+#[derive(Serialize, Deserialize)]
+struct AbridgedRecord {
+    format: u64,
+    nonce: Option<u64>,
+    settings: Box<RawValue>,
+    account: Option<Box<RawValue>>,
+    #[serde(default)]
+    history: Vec<EntryTime>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct EntryTime {
+    id: String,
+    time_ms: i64,
+    layer: ChangedLayer,
+}
+
+impl EntryTime {
+    /// Returns the time of a change by an operator. Expiries have no id, and need not be stored.
+    fn changed_ms(&self) -> Option<i64> {
+        (self.layer == ChangedLayer::Operator && !self.id.is_empty()).then_some(self.time_ms)
+    }
+}
+
+impl AppliedRecord {
+    /// Returns the time of the last change by an operator, or 0.
+    fn changed_ms(&self) -> i64 {
+        let times = self.history.iter().filter_map(EntryTime::changed_ms);
+        times.max().unwrap_or(0)
+    }
+
+    /// Returns `None` for the record that a deletion leaves.
+    fn unless_empty(self) -> Option<Self> {
+        (self != Self::default()).then_some(self)
+    }
+}
+
+impl AppliedLayer {
+    pub(crate) fn new(dependencies: StoredLayersDependencies<'_>) -> Self {
+        Self {
+            clock: dependencies.clock.clone(),
+            accounts: Arc::default(),
+            overrides: dependencies.overrides.clone(),
+            expiring: Mutex::default(),
+        }
+    }
+
+    /// Ends the changes that have expired. Blocks.
+    pub(crate) fn expire(&self) {
+        let now_ms = self.clock.corrected_millis();
+        let mut expiring = self.expiring.lock();
+        let mut documents = Vec::new();
+        for (tenant, settings) in expiring.iter_mut() {
+            if settings.expire(now_ms) {
+                tracing::info!(target: LOG_TARGET, %tenant, "a temporary change of this tenant's overrides has expired");
+                documents.push((tenant.clone(), Some(settings.merged().into())));
+            }
+        }
+        expiring.retain(|_, settings| !settings.temporary.is_empty());
+        self.overrides.set_operator_documents(documents);
+    }
+}
+
+impl StoredLayer for AppliedLayer {
+    const NAME: &'static str = "the operator's overrides";
+
+    type Document = AppliedRecord;
+
+    fn parse(bytes: &[u8]) -> Result<Option<AppliedRecord>, Problems> {
+        parse(bytes).map(AppliedRecord::unless_empty)
+    }
+
+    fn abridge(bytes: &[u8]) -> String {
+        let abridged = serde_json::from_slice(bytes).and_then(|mut record: AbridgedRecord| {
+            let history = &mut record.history;
+            let watermark = history.iter().max_by_key(|it| it.changed_ms()).cloned();
+            history.retain(|it| it.changed_ms().is_some());
+            history.drain(..history.len().saturating_sub(COPIED_CHANGES));
+            if let Some(watermark) = watermark.filter(|it| !history.contains(it)) {
+                history.insert(0, watermark);
+            }
+            serde_json::to_string(&record)
+        });
+        abridged.unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned())
+    }
+
+    // Version numbers would not do, because they start again after a deletion.
+    fn compare(left: &str, right: &str) -> Ordering {
+        let [left, right] = [left, right].map(|text| {
+            let record = serde_json::from_str::<AbridgedRecord>(text);
+            record.map(|it| it.history).unwrap_or_default()
+        });
+        let covers = |one: &[EntryTime], other: &[EntryTime]| {
+            other.last().is_some_and(|it| one.contains(it))
+        };
+        covers(&left, &right).cmp(&covers(&right, &left))
+    }
+
+    fn split_first_format(bytes: &[u8]) -> Result<Vec<(TenantId, String)>, Problems> {
+        #[derive(Deserialize)]
+        struct FirstFormat {
+            tenants: BTreeMap<String, TimedSettings>,
+            #[serde(default)]
+            accounts: BTreeMap<String, Account>,
+        }
+        let FirstFormat {
+            mut tenants,
+            accounts,
+        } = parse(bytes)?;
+        for id in accounts.keys() {
+            tenants.entry(id.clone()).or_default();
+        }
+        let records = tenants.into_iter().filter_map(|(id, settings)| {
+            let (format, account) = (FORMAT_WITH_ACCOUNT, accounts.get(&id));
+            let record = json!({"format": format, "settings": settings, "account": account});
+            Some((TenantId::parse(&id).ok()?, record.to_string()))
+        });
+        Ok(records.collect())
+    }
+
+    fn apply(&self, documents: Vec<(TenantId, Option<AppliedRecord>)>) {
+        let now_ms = self.clock.corrected_millis();
+        let mut expiring = self.expiring.lock();
+        let mut merged = Vec::new();
+        for (tenant, record) in documents {
+            let changed_ms = record.as_ref().map(AppliedRecord::changed_ms);
+            let AppliedRecord {
+                mut settings,
+                account,
+                ..
+            } = record.unwrap_or_default();
+
+            self.accounts
+                .watermarks
+                .lock()
+                .observe(&tenant, changed_ms, account.is_some());
+            self.accounts.set(&tenant, account);
+            let has_settings = settings != TimedSettings::default();
+            settings.expire(now_ms);
+            merged.push((
+                tenant.clone(),
+                has_settings.then(|| settings.merged().into()),
+            ));
+            if settings.temporary.is_empty() {
+                expiring.remove(&tenant);
+            } else {
+                expiring.insert(tenant, settings);
+            }
+        }
+        self.overrides.set_operator_documents(merged);
+    }
+
+    fn reject(&self, tenant: &TenantId, problems: &Problems) {
+        let reason = format!("the stored record {}", problems.summary());
+        self.overrides.reject_operator_document(tenant, reason);
+    }
+
+    fn disappear(&self, tenant: &TenantId) {
+        self.accounts.watermarks.lock().disappear(tenant);
+    }
+
+    /// A deletion ends an account by an empty record. So a store without any record is not mounted, or was moved.
+    fn outlasts_empty_store(&self, tenant: &TenantId) -> bool {
+        self.accounts.has(tenant)
+    }
+
+    fn lost_changes(&self) -> LostChanges {
+        self.accounts.watermarks.lock().lost.clone()
+    }
+
+    fn restore_lost_changes(&self, changes: LostChanges) {
+        self.accounts.watermarks.lock().lost = changes;
+    }
+}
