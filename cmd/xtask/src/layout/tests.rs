@@ -237,7 +237,7 @@ fn generator_with(instance: &str) -> TempDir {
 
 #[test]
 fn module_of_the_generator_uses_only_lower_layers() {
-    let upward = Some("tenants (layer 4) uses homes (layer 5), which is not below it");
+    let upward = Some("tenants (layer 4) uses homes (layer 6), which is not below it");
     for (name, code, want) in [
         ("lower layer", "use crate::time::WallTime;", None),
         ("own module", "use crate::tenants::Tenants;", None),
@@ -311,7 +311,7 @@ fn module_without_a_layer_and_use_within_a_layer_are_reported() {
             violation(
                 homes,
                 "layers",
-                "homes (layer 5) uses query_evaluator (layer 5), which is not below it",
+                "homes (layer 6) uses query_evaluator (layer 6), which is not below it",
             ),
             violation(
                 lib,
