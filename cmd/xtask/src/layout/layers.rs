@@ -15,7 +15,7 @@ use super::Violation;
 use super::files::first_line_of_tests;
 use crate::source_tree::{read, relative};
 
-/// The modules of a crate by layer, lowest first, as in `ARCHITECTURE.md`.
+/// The modules of a crate by layer, lowest first.
 type Layers = &'static [&'static [&'static str]];
 
 const GENERATOR: Layers = &[
@@ -172,7 +172,7 @@ fn check_crate(root: &Path, directory: &str, layers: Layers) -> anyhow::Result<V
         };
         let Some(layer) = layer_of(layers, module) else {
             let problem = format!(
-                "{module} has no layer: add it to the table in cmd/xtask/src/layout/layers.rs and in ARCHITECTURE.md"
+                "{module} has no layer: add it to the table in cmd/xtask/src/layout/layers.rs"
             );
             report(&lib, problem);
             continue;

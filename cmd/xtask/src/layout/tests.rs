@@ -316,7 +316,7 @@ fn module_without_a_layer_and_use_within_a_layer_are_reported() {
             violation(
                 lib,
                 "layers",
-                "extra has no layer: add it to the table in cmd/xtask/src/layout/layers.rs and in ARCHITECTURE.md",
+                "extra has no layer: add it to the table in cmd/xtask/src/layout/layers.rs",
             ),
         ]
     );
