@@ -272,7 +272,7 @@ simulate: ## Simulate clusters with SIMULATION_SEEDS (500..5000).
 # Directory in pkg, and target.
 FUZZ_TARGETS := base/otlp/view base/otlp/json ingest/distributor/conversion tenants/overrides/overrides \
   metrics/registry/survey metrics/remote-write/response metrics/remote-write/segment cluster/ring/frame \
-  addons/kafka/kafka/record addons/recent-spans/span-store/block addons/recent-spans/traceql/query
+  addons/kafka/kafka/record addons/recent-spans/span-store/block base/query-syntax/query
 FUZZ_SECONDS ?= 60
 
 fuzz: ## Fuzz every decoder for FUZZ_SECONDS (60), one on each core.

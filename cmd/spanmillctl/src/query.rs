@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use model::Clock;
+use query_syntax::ast::Body;
 use serde_json::Value;
-use traceql::syntax::ast::Body;
 
 use crate::api_client::{self, ApiClient, Request};
 use crate::options::Output;
@@ -52,7 +52,7 @@ const STEPS: [u64; 12] = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800];
 
 /// Runs the command and returns the text to print.
 pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<String> {
-    let query = match traceql::parse(&args.query) {
+    let query = match query_syntax::parse(&args.query) {
         Ok(query) => query,
         Err(error) => bail!("{error}\n{}", error.excerpt()),
     };

@@ -14,7 +14,7 @@ struct Command {
 fn path_of(line: &[&str]) -> String {
     let line = std::iter::once("query").chain(line.iter().copied());
     let args = Command::parse_from(line).args;
-    let body = traceql::parse(&args.query).unwrap().body;
+    let body = query_syntax::parse(&args.query).unwrap().body;
     path(&args, &body, Duration::from_secs(1_700_003_600)).unwrap()
 }
 

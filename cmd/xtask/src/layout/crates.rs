@@ -21,7 +21,7 @@ use crate::source_tree::{read, relative};
 /// The crates by level, lowest first, as in `ARCHITECTURE.md`.
 ///
 /// An entry that ends with `*` matches the crates of that directory that no lower level names.
-const LEVELS: [&[&str]; 12] = [
+const LEVELS: [&[&str]; 13] = [
     &[
         "pkg/web/api",
         "pkg/base/encoding",
@@ -37,19 +37,23 @@ const LEVELS: [&[&str]; 12] = [
     &[
         "pkg/base/lifecycle",
         "pkg/base/otlp",
+        "pkg/base/patterns",
         "pkg/base/telemetry",
         "pkg/base/settings",
         "pkg/base/tls",
         "pkg/addons/kafka/streams",
-        "pkg/addons/recent-spans/traceql",
         "pkg/addons/problems/verdict",
     ],
     &[
         "pkg/ingest/server",
-        "pkg/tenants/tenant-config",
+        "pkg/base/query-syntax",
         "pkg/tenants/document-store",
         "pkg/web/ui",
         "pkg/cluster/placement",
+    ],
+    &[
+        "pkg/tenants/tenant-config",
+        "pkg/addons/recent-spans/traceql",
     ],
     &[
         "pkg/metrics/registry",

@@ -329,7 +329,7 @@ fn merging_of_overrides_cannot_use_accounts() {
         ("pkg/tenants/overrides", &uses),
         ("pkg/tenants/tenant-store", WITH_LINTS),
     ]);
-    let problem = "pkg/tenants/overrides (level 3) has a dependency upward on pkg/tenants/tenant-store (level 4)";
+    let problem = "pkg/tenants/overrides (level 4) has a dependency upward on pkg/tenants/tenant-store (level 5)";
     assert_eq!(
         check(root.path()).unwrap(),
         [violation(

@@ -20,6 +20,7 @@ use model::{ClockState, TenantId};
 use overrides::CounterQuery;
 use parking_lot::Mutex;
 use processors::labels::LabelLimits;
+use processors::query_counters::Increase;
 use scheduler::{JobClass, Scheduler, Stopped};
 use span_store::{QueryConfig, QueryRunner, QueryScope, SpanStore, TenantSpans};
 use tokio::task::spawn_blocking;
@@ -234,7 +235,7 @@ impl Period {
         tenant
     }
 
-    fn run(&self, metric: &str, query: &CounterQuery) -> Result<Vec<Series>, Box<dyn Error>> {
+    fn run(&self, metric: &str, query: &CounterQuery) -> Result<Vec<Increase>, Box<dyn Error>> {
         // After a restart or a wait, one period has the spans of many.
         let minutes = Duration::from_nanos(self.until_ns - self.from_ns)
             .as_secs()
@@ -264,11 +265,11 @@ impl Period {
             self.instance.note_failed_query(metric, TOO_MANY_SERIES);
             tracing::warn!(tenant = %self.tenant, metric, error, "a query metric lacks series of this period");
         }
-        Ok(result.series)
+        Ok(result.series.into_iter().map(increase_of).collect())
     }
 
     /// Marks the period as evaluated and counts results, or does neither and returns `false`. Cancel-safe.
-    async fn commit(self: &Arc<Self>, results: Vec<(String, Vec<Series>)>) -> bool {
+    async fn commit(self: &Arc<Self>, results: Vec<(String, Vec<Increase>)>) -> bool {
         let period = Arc::clone(self);
         let commit = move || {
             period.evaluator.tenants.unless_stopped(|| {
@@ -280,7 +281,7 @@ impl Period {
         matches!(spawn_blocking(commit).await, Ok(Ok(Some(()))))
     }
 
-    fn count(&self, results: &[(String, Vec<Series>)]) {
+    fn count(&self, results: &[(String, Vec<Increase>)]) {
         let now_ms = self.instance.tenant_time().ms();
         // The registry and the settings may have been replaced while the queries ran.
         self.instance.update_series(|current| {
@@ -293,6 +294,15 @@ impl Period {
                 }
             }
         });
+    }
+}
+
+/// Converts a series of an instant query, which has one sample.
+fn increase_of(series: Series) -> Increase {
+    let labels = series.labels.into_iter();
+    Increase {
+        labels: labels.map(|label| (label.key, label.value)).collect(),
+        value: series.samples.first().map_or(0.0, |sample| sample.value),
     }
 }
 

@@ -1,11 +1,12 @@
 //! Query metrics: counters that TraceQL queries over a tenant's recent spans increase.
 //! The caller runs the queries.
 
+use std::sync::Arc;
+
+use query_syntax::Value;
 use registry::{InvalidLabels, KeyHasher, Metric, MetricKind, Registry, Schema, TableId, Update};
 use telemetry::Expected as _;
 use tenant_config::{CounterQuery, Processor, TenantConfig};
-use traceql::Value;
-use traceql::results::Series;
 
 use crate::labels::{LabelLimits, LabelWriter};
 
@@ -24,6 +25,15 @@ pub struct QueryCounter {
 pub struct QueryCounters {
     /// One counter for each configured query.
     pub counters: Vec<QueryCounter>,
+}
+
+/// The result of a query for one series and one period.
+#[derive(Debug)]
+pub struct Increase {
+    /// The attributes in `by`, as written in the query, with their values.
+    pub labels: Vec<(Arc<str>, Value)>,
+    /// The amount that is added to the counter.
+    pub value: f64,
 }
 
 impl QueryCounters {
@@ -63,13 +73,13 @@ impl QueryCounters {
 
 impl QueryCounter {
     /// Adds the result of the query for one period.
-    pub fn add(&self, series: &[Series], limits: LabelLimits, registry: &Registry, now_ms: i64) {
+    pub fn add(&self, series: &[Increase], limits: LabelLimits, registry: &Registry, now_ms: i64) {
         let hasher = KeyHasher::new();
         let mut updates = Vec::with_capacity(series.len());
         let mut sources = Vec::with_capacity(series.len());
         for series in series {
             // A sum of negative values would decrease the counter.
-            let value = series.samples.first().map_or(0.0, |sample| sample.value);
+            let value = series.value;
             if !(value >= 0.0 && value.is_finite()) {
                 continue;
             }
@@ -89,18 +99,18 @@ impl QueryCounter {
     }
 
     /// Returns the labels of a series: names from the settings, values as text.
-    fn labels<'a>(&'a self, series: &Series) -> Vec<(&'a str, String)> {
+    fn labels<'a>(&'a self, series: &Increase) -> Vec<(&'a str, String)> {
         let missing = Value::String("nil".into());
-        if let [only] = series.labels.as_slice()
-            && only.value == missing
+        if let [(_, only)] = series.labels.as_slice()
+            && *only == missing
         {
             // TraceQL marks series without any value like this.
             return Vec::new();
         }
-        let labels = series.labels.iter().filter_map(|label| {
+        let labels = series.labels.iter().filter_map(|(attribute, value)| {
             let known = &self.query.labels;
-            let known = known.iter().find(|known| *known.attribute == *label.key)?;
-            Some((known.name.as_str(), text(&label.value)))
+            let known = known.iter().find(|known| *known.attribute == **attribute)?;
+            Some((known.name.as_str(), text(value)))
         });
         labels.collect()
     }

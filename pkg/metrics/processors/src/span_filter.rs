@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use otlp::truncate_attributes::truncate_text;
 use otlp::{AnyValue, Span};
+use patterns::FilterPattern;
 use tenant_config::{FilterPolicy, MatchType, PolicyAttribute, PolicyMatch, PolicyValue};
-use traceql::pattern::FilterPattern;
 
 use crate::attributes::{KeyIndex, Values, WantedKeys};
 use crate::filter_watch::{FilterResult, Side};

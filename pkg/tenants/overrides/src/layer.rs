@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use api::processors::Processors;
+use patterns::FilterPattern;
 use serde_json::value::RawValue;
 use settings::{Content, Entry, Node, Problem, Problems};
 use tenant_config::TenantConfig;
@@ -16,7 +17,6 @@ use tenant_config::layout::{accepts_null, fill_blank_blocks};
 use tenant_config::overrides_document::OverridesDocument;
 use tenant_config::remote_write::Author;
 use tenant_config::validate_tenant::validate_tenant;
-use traceql::pattern::FilterPattern;
 
 use crate::key_paths::keys;
 use crate::{incomplete_items, tempo_flat_keys};

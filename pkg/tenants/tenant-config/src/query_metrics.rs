@@ -1,10 +1,8 @@
 //! Settings of query metrics: counters that a tenant defines by TraceQL queries.
 
+use query_syntax::ast::{Attribute, Body, Field, Function, Intrinsic, MetricsExpr, MetricsQuery};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use traceql::syntax::ast::{
-    Attribute, Body, Field, Function, Intrinsic, MetricsExpr, MetricsQuery,
-};
 
 use super::metric_names::metric_name_problem;
 
@@ -31,7 +29,7 @@ pub struct QueryMetricConfig {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CounterQuery {
     /// The syntax tree. Its function gives the increase of the counter.
-    pub query: traceql::syntax::ast::Query,
+    pub query: query_syntax::ast::Query,
     /// The attributes in `by`.
     pub labels: Vec<CounterLabel>,
 }
@@ -52,7 +50,8 @@ impl QueryMetricConfig {
     ///
     /// The reason why it cannot become a counter.
     pub fn parse(&self) -> Result<CounterQuery, String> {
-        let mut query = traceql::parse_setting(&self.query).map_err(|error| error.to_string())?;
+        let mut query =
+            query_syntax::parse_setting(&self.query).map_err(|error| error.to_string())?;
         let counted = match &mut query.body {
             Body::Metrics(MetricsExpr::Query(counted)) => counted,
             Body::Metrics(_) => {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use api::environments;
 use api::processors::Processor;
+use patterns::FilterPattern;
 use settings::{Problem, duration};
-use traceql::pattern::FilterPattern;
 
 use crate::TenantConfig;
 use crate::metric_names::metric_name_problem;

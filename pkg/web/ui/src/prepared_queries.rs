@@ -235,7 +235,7 @@ mod tests {
             }
             queries.push(format!("{{ {} = 1 }}", attribute("span", name)));
             for query in queries {
-                assert!(traceql::parse(&query).is_ok(), "{query}");
+                assert!(query_syntax::parse(&query).is_ok(), "{query}");
             }
         }
         assert_eq!(attribute("span", "http.route"), "span.http.route");

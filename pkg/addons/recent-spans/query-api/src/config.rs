@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use query_syntax::MAX_QUERY_BYTES;
 use scheduler::JobClass;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use traceql::MAX_QUERY_BYTES;
 use traceql::metrics::time_range::MAX_STEPS;
 
 /// The time limit for jobs and other nodes if `api_timeout` is 0.

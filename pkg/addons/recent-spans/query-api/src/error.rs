@@ -3,12 +3,13 @@
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use model::TenantId;
+use query_syntax::ParseError;
 use scheduler::Stopped;
 use server::request_job::status_of;
 use server::tenancy::TenantError;
 use tonic::Status;
+use traceql::EvaluationError;
 use traceql::metrics::time_range::InvalidTimeRange;
-use traceql::{EvaluationError, ParseError};
 
 /// A query has no result.
 #[derive(Clone, Debug, thiserror::Error)]

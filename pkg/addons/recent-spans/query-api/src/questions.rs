@@ -2,10 +2,10 @@
 
 pub(super) mod tags;
 
+use query_syntax::ast::Attribute;
 use serde::{Deserialize, Serialize};
 use span_store::{QueryError as ReadError, QueryOutcome, QueryRunner, QueryScope};
 use traceql::limits::MalformedPart;
-use traceql::syntax::ast::Attribute;
 use traceql::{
     Options, Part, Plan, SearchLimits, SearchPart, SearchPlan, SummaryPart, SummaryPlan, TimeRange,
 };
@@ -219,7 +219,7 @@ impl Question for MetricsQuestion {
     type Part = Part;
 
     fn plan(&self) -> Result<Plan, QueryError> {
-        let query = traceql::parse(&self.query)?;
+        let query = query_syntax::parse(&self.query)?;
         let options = Options {
             exemplars: self.exemplars,
             max_series: self.max_series,
@@ -263,7 +263,7 @@ impl Question for SearchQuestion {
     type Part = SearchPart;
 
     fn plan(&self) -> Result<SearchPlan, QueryError> {
-        let query = traceql::parse(&self.query)?;
+        let query = query_syntax::parse(&self.query)?;
         let limits = SearchLimits {
             traces: self.traces,
             spans: self.spans,
@@ -306,7 +306,7 @@ impl Question for SummaryQuestion {
     type Part = SummaryPart;
 
     fn plan(&self) -> Result<SummaryPlan, QueryError> {
-        let query = traceql::parse(&self.query)?;
+        let query = query_syntax::parse(&self.query)?;
         let by = self.by.iter().map(|text| Attribute::parse(text));
         let by = by.collect::<Result<Vec<_>, _>>()?;
         let range = self.times.range()?;

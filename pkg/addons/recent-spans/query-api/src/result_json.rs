@@ -3,9 +3,9 @@
 //!
 //! A response can have millions of values, so it is written one series or trace at a time.
 
+use query_syntax::Value;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value as Json, json};
-use traceql::Value;
 use traceql::eval::summary::SummaryGroup;
 use traceql::results::{
     Exemplar, FoundSpan, FoundTrace, Label, ResultSet, Sample, SearchResult, Series, SpanSet,

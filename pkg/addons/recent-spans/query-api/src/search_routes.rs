@@ -6,12 +6,12 @@ use axum::extract::{FromRequestParts, Path};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
+use query_syntax::ast::{Attribute, Field, Intrinsic, Scope};
 use scheduler::Stopped;
 use serde::Serialize;
 use serde::ser::{SerializeMap as _, Serializer as _};
 use serde_json::{Serializer, Value, json, to_writer};
 use traceql::results::SearchResult;
-use traceql::syntax::ast::{Attribute, Field, Intrinsic, Scope};
 
 use super::error::QueryError;
 use super::parameters::Parameters;
@@ -114,7 +114,7 @@ impl ApiRequest {
         self.queries.check_query(&question.query)?;
         if !self.has_spans() {
             // An invalid query is an error for a tenant without stored spans, too.
-            traceql::parse(&question.query)?;
+            query_syntax::parse(&question.query)?;
             return Ok((SearchResult::default(), None));
         }
         let answer = self.queries.ask(&self.tenants, question).await?;
@@ -290,7 +290,7 @@ fn search_query(parameters: &Parameters) -> Result<String, QueryError> {
     let mut conditions = Vec::new();
     let in_url = tags(parameters.get("tags").unwrap_or_default())?;
     for (key, value) in in_url.iter().chain(&parameters.tags) {
-        conditions.push(traceql::tag_condition(key, value));
+        conditions.push(query_syntax::tag_condition(key, value));
     }
     for (name, operator) in [("minDuration", ">="), ("maxDuration", "<=")] {
         if let Some(text) = parameters.get(name) {
@@ -366,7 +366,7 @@ mod tests {
             };
             let query = search_query(&request.into()).unwrap();
             assert_eq!(query, want);
-            traceql::parse(&query).unwrap();
+            query_syntax::parse(&query).unwrap();
         }
     }
 
@@ -387,7 +387,7 @@ mod tests {
             let parameters = Parameters::of(&url.parse().unwrap()).unwrap();
             let query = search_query(&parameters).unwrap();
             assert_eq!(query, want);
-            traceql::parse(&query).unwrap();
+            query_syntax::parse(&query).unwrap();
         }
     }
 }

@@ -62,7 +62,7 @@ fn main() -> anyhow::Result<()> {
     let count: u64 = summaries.map(|it| it.spans).sum();
     println!("{count} spans in {} blocks", snapshot.blocks.len());
     for text in QUERIES.iter().filter(|text| text.contains(&part)) {
-        let query = traceql::parse(text)?;
+        let query = query_syntax::parse(text)?;
         let range = match text.contains("compare") {
             true => TimeRange::instant(start_ns, end_ns)?,
             false => TimeRange::graph(start_ns, end_ns, STEP_NS)?,

@@ -5,9 +5,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use query_syntax::parse;
 use spanmill_span_store::block::BlockSummary;
 use spanmill_span_store::{Block, QueryConfig, QueryRunner, QueryScope, Snapshot};
-use traceql::{Options, Plan, TimeRange, parse};
+use traceql::{Options, Plan, TimeRange};
 
 /// Queries that read each kind of column.
 const QUERIES: [&str; 3] = [

@@ -13,11 +13,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use query_syntax::Value;
+use query_syntax::ast::Scope;
+use query_syntax::value::{Kind, Status};
+use traceql::NeededValues;
 use traceql::columns::{Column, ColumnKey, Projection, SpanColumns, TraceRows};
 use traceql::memory;
-use traceql::syntax::ast::Scope;
-use traceql::value::{Kind, Status};
-use traceql::{NeededValues, Value};
 
 use crate::Block;
 use crate::block::schema::{self, ValueType};

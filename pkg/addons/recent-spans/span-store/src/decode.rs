@@ -15,11 +15,11 @@ use encoding::protobuf::put_field;
 use otlp::fields::{resource, scope, span};
 use otlp::protobuf_reader::{Fields, messages};
 use otlp::{KeyValue, Request, ResourceSpans, ScopeSpans, Span, WireError};
+use query_syntax::ast::Scope;
 use scheduler::Stopped;
 use telemetry::Expected as _;
 use traceql::columns::{ColumnKey, Projection, SpanColumns};
 use traceql::memory::checkpoint_at;
-use traceql::syntax::ast::Scope;
 
 pub(crate) use self::attribute_columns::AttributeColumns;
 use self::children::Children;

@@ -5,9 +5,9 @@ use otlp::fields::{GROUP_ITEMS, request, resource_spans, scope_spans, span};
 use otlp::protobuf_reader::messages;
 use otlp::sanitize::sanitize;
 use otlp::{Span, WireError};
+use query_syntax::value::Kind;
 use scheduler::Stopped;
 use telemetry::Expected as _;
-use traceql::value::Kind;
 
 use crate::decode::id;
 use crate::trace_builder::copy_without_spans;

@@ -5,7 +5,7 @@
 //! they are and resolved when a trace is read. The new ids do not depend on the order of arrival.
 
 use hashbrown::{HashMap, HashSet};
-use traceql::value::Kind;
+use query_syntax::value::Kind;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The fields that tell the spans of a trace apart.

@@ -13,10 +13,11 @@ use std::error::Error;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use query_syntax::ast::Scope;
+use query_syntax::parse;
+use query_syntax::value::{Kind, Status, Value};
 use spanmill_traceql::columns::{Column, ColumnKey, SpanColumns};
-use spanmill_traceql::syntax::ast::Scope;
-use spanmill_traceql::value::{Kind, Status, Value};
-use spanmill_traceql::{Options, Plan, TimeRange, parse};
+use spanmill_traceql::{Options, Plan, TimeRange};
 
 /// The number of spans in a batch, as in a block.
 const BATCH: usize = 200_000;

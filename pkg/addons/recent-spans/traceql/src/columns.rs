@@ -8,10 +8,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use query_syntax::Value;
+use query_syntax::ast::Scope;
 
-use crate::memory::arc_bytes;
-use crate::syntax::ast::Scope;
-use crate::value::Value;
+use crate::memory::{arc_bytes, value_bytes};
 
 pub(crate) mod batch;
 pub(crate) mod needed_values;
@@ -158,7 +158,7 @@ impl SpanColumns {
             for (key, column) in columns {
                 bytes += key.heap_bytes();
                 bytes += capacity_bytes(&column.indexes) + capacity_bytes(&column.values);
-                bytes += column.values.iter().map(Value::heap_bytes).sum::<usize>();
+                bytes += column.values.iter().map(value_bytes).sum::<usize>();
             }
         }
         let shared = self

@@ -1,8 +1,7 @@
-//! TraceQL: parses queries, and evaluates them over columns of spans.
+//! The TraceQL engine: evaluates the queries that [`query_syntax`] has parsed over columns of spans.
 //!
 //! | Module | Step of a query |
 //! |---|---|
-//! | [`syntax`] | [`parse`] turns its text into a syntax tree |
 //! | [`columns`] | the caller loads the fields of spans that the query's [`Projection`] names |
 //! | [`eval`] | filters and structural operators select spans |
 //! | [`metrics`] | the selected spans are counted by series and interval |
@@ -18,10 +17,7 @@ pub mod eval;
 pub mod limits;
 pub mod memory;
 pub mod metrics;
-pub mod pattern;
 pub mod results;
-pub mod syntax;
-pub mod value;
 
 pub use columns::needed_values::NeededValues;
 pub use columns::{Projection, SpanColumns};
@@ -32,7 +28,3 @@ pub use limits::{EvaluationError, Options};
 pub use metrics::plan::{Part, Plan};
 pub use metrics::time_range::TimeRange;
 pub use results::ResultSet;
-pub use syntax::error::ParseError;
-pub use syntax::parser::{MAX_DEPTH, MAX_QUERY_BYTES, parse, parse_setting};
-pub use syntax::tag_search::tag_condition;
-pub use value::Value;

@@ -6,6 +6,7 @@
 use std::hash::Hash;
 
 use hashbrown::HashMap;
+use query_syntax::Value;
 use scheduler::Stopped;
 
 /// The number of iterations between the checkpoints of a hot loop.
@@ -66,4 +67,13 @@ pub fn collect<T>(items: impl Iterator<Item = T>) -> Result<Vec<T>, Stopped> {
 /// Returns the size of an `Arc`'s allocation in bytes, without what its content points to.
 pub fn arc_bytes<T: ?Sized>(content: &T) -> usize {
     size_of::<[usize; 2]>() + size_of_val(content).next_multiple_of(align_of::<usize>())
+}
+
+/// Returns the memory of a string or a list, in bytes. Clones share it.
+pub fn value_bytes(value: &Value) -> usize {
+    match value {
+        Value::String(text) => arc_bytes(&**text),
+        Value::Array(items) => arc_bytes(&**items) + items.iter().map(value_bytes).sum::<usize>(),
+        _ => 0,
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::value::Value;
+use query_syntax::Value;
 
 pub(crate) mod codec;
 pub(crate) mod finish;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use model::{PushError, TenantId};
 use parking_lot::Mutex;
+use patterns::FilterPattern;
 use processors::Processors;
 use scheduler::{JobClass, Stopped};
 use tokio::sync::oneshot;
-use traceql::pattern::FilterPattern;
 
 use crate::tenants::Tenants;
 

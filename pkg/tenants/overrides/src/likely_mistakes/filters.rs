@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 
+use patterns::FilterPattern;
 use regex::bytes::{Regex, RegexBuilder};
 use settings::closest_name;
 use tenant_config::span_metrics::{MatchType, PolicyAttribute, PolicyValue};
-use traceql::pattern::FilterPattern;
 
 use super::attribute_names::{UNSCOPED, meant_attribute};
 use super::{Linter, REQUESTS, SERVICE_GRAPHS, SPAN_METRICS, Setting};

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use patterns::{Budget, FilterPattern, PatternError};
 use serde_json::Value;
 use settings::{Problem, Problems, duration};
 use tenant_config::metric_names::metric_name_problem;
-use traceql::pattern::{Budget, FilterPattern, PatternError};
 
 use crate::duplicate_dimension_labels::duplicate_labels;
 

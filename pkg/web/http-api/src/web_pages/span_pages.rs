@@ -19,9 +19,9 @@ use query_api::check_graph;
 use query_api::parse_trace_id;
 use query_api::questions::{MetricsQuestion, SearchQuestion, Times};
 use query_api::span_queries::{TraceAnswer, incomplete};
+use query_syntax::ast::{Body, Function, MetricsExpr, MetricsQuery};
 use serde::Deserialize;
 use traceql::TimeRange;
-use traceql::syntax::ast::{Body, Function, MetricsExpr, MetricsQuery};
 use ui::prepared_queries::{DEFAULT, examples};
 use ui::query::{Outcome, Problem, Request};
 
@@ -292,7 +292,7 @@ impl Ui {
         if !self.queries.stores(tenant) {
             return Err(self.queries.not_stored(tenant));
         }
-        let mut query = traceql::parse(&request.query)?;
+        let mut query = query_syntax::parse(&request.query)?;
         let period = Period::of(request, self.queries.now_ns())?;
         if request.shows_traces {
             return self.search(tenant, request, &query.body, period).await;

@@ -3,10 +3,10 @@
 use proto::otlp::common::any_value::Value as ProtoValue;
 use proto::otlp::common::{AnyValue, ArrayValue, KeyValue};
 use proto::tempopb;
-use traceql::Value;
+use query_syntax::Value;
+use query_syntax::value::{Kind, Status};
 use traceql::eval::summary::SummaryGroup;
 use traceql::results::{Exemplar, FoundSpan, FoundTrace, Label, Series, SpanSet};
-use traceql::value::{Kind, Status};
 
 use crate::until_stopped;
 

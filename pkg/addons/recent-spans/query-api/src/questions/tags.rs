@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use query_syntax::Value;
+use query_syntax::ast::{Attribute, Body, Expr, Field, Query, SpansetExpr};
 use serde::{Deserialize, Serialize};
 use span_store::{QueryOutcome, QueryRunner, QueryScope};
-use traceql::Value;
 use traceql::limits::MalformedPart;
-use traceql::syntax::ast::{Attribute, Body, Expr, Field, Query, SpansetExpr};
 
 use super::{AnyQuestion, Question, Read, Times};
 use crate::error::QueryError;
@@ -158,7 +158,7 @@ impl Question for TagValuesQuestion {
 
 /// Returns the filter of the query in an editor. It can be unfinished: then too many tags help more than an error.
 fn editor_filter(text: &str) -> Option<Expr> {
-    let query = traceql::parse(text).ok();
+    let query = query_syntax::parse(text).ok();
     single_filter(query.or_else(|| finished_conditions(text))?)
 }
 
@@ -171,11 +171,11 @@ fn finished_conditions(text: &str) -> Option<Query> {
         return None;
     }
     let is_valid = |condition: &&str| {
-        !condition.trim().is_empty() && traceql::parse(&format!("{{{condition}}}")).is_ok()
+        !condition.trim().is_empty() && query_syntax::parse(&format!("{{{condition}}}")).is_ok()
     };
     let conditions: Vec<_> = inner.split("&&").filter(is_valid).collect();
     conditions.first()?;
-    traceql::parse(&format!("{{{}}}", conditions.join("&&"))).ok()
+    query_syntax::parse(&format!("{{{}}}", conditions.join("&&"))).ok()
 }
 
 /// Returns the expression of a query that is only `{ ... }`.
@@ -250,7 +250,7 @@ mod tests {
             ("negation", "{!(.a=1 && .b=2 && name=)}", None),
         ] {
             let filter = |query| single_filter(query).unwrap();
-            let want = want.map(|text| filter(traceql::parse(text).unwrap()));
+            let want = want.map(|text| filter(query_syntax::parse(text).unwrap()));
             assert_eq!(finished_conditions(text).map(filter), want, "{case}");
         }
     }

@@ -1,6 +1,6 @@
+use query_syntax::value::{Kind, Status};
 use serde_json::json;
 use traceql::results::ServiceStats;
-use traceql::value::{Kind, Status};
 
 use super::*;
 

@@ -3,6 +3,7 @@
 #![no_main]
 
 // Its name in the crate whose test shares the module below.
+extern crate spanmill_query_syntax as query_syntax;
 extern crate spanmill_traceql as traceql;
 
 #[path = "../blocks.rs"]

@@ -11,7 +11,7 @@ use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{WriterProperties, WriterVersion};
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::Type as SchemaType;
-use traceql::syntax::ast::Scope;
+use query_syntax::ast::Scope;
 
 use super::column_chunk::{Encoder, Values};
 use super::schema::{self, AttributeColumn, ValueType};

@@ -23,7 +23,7 @@
 
 use parquet::file::metadata::KeyValue;
 use parquet::schema::types::ColumnDescPtr;
-use traceql::syntax::ast::Scope;
+use query_syntax::ast::Scope;
 
 /// The version of the format, in the metadata of both files under [`VERSION_KEY`].
 pub const VERSION: &str = "1";

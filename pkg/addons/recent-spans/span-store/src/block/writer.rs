@@ -8,8 +8,8 @@ use lifecycle::Shutdown;
 use parquet::basic::{LogicalType, Repetition, TimeUnit, Type};
 use parquet::errors::ParquetError;
 use parquet::schema::types::Type as SchemaType;
+use query_syntax::ast::Scope;
 use scheduler::Stopped;
-use traceql::syntax::ast::Scope;
 
 use super::column_chunk::{DictionaryPage, Values};
 use super::file_plan::{FilePlan, text};

@@ -4,10 +4,10 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use query_syntax::Value;
+use query_syntax::ast::Scope;
 use scheduler::Stopped;
-use traceql::Value;
 use traceql::columns::Column;
-use traceql::syntax::ast::Scope;
 
 use super::footer::{Footer, FooterCache};
 use super::{BlockError, combine};

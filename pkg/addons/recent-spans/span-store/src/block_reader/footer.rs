@@ -11,9 +11,9 @@ use parquet::file::FOOTER_SIZE;
 use parquet::file::metadata::{
     ColumnChunkMetaData, FileMetaData, FooterTail, ParquetMetaData, ParquetMetaDataReader,
 };
+use query_syntax::ast::Scope;
 use scheduler::MemoryLimit;
 use traceql::memory::arc_bytes;
-use traceql::syntax::ast::Scope;
 
 use crate::ReadAt;
 use crate::block::schema::{self, AttributeColumn, ValueType};

@@ -2,10 +2,10 @@
 //! reads them.
 
 use otlp::Span;
+use query_syntax::ast::Scope;
 use telemetry::Expected as _;
 use traceql::columns::{ChildRows, Column, ColumnKey, Projection, SpanColumns};
 use traceql::memory;
-use traceql::syntax::ast::Scope;
 
 use super::{BlockError, BlockReader, combine};
 use crate::block::schema;

@@ -6,9 +6,9 @@ use encoding::protobuf::put_field;
 use hashbrown::HashTable;
 use otlp::AnyValue;
 use otlp::fields::any_value;
+use query_syntax::ast::Scope;
 use telemetry::Expected as _;
 use traceql::columns::{ColumnKey, Projection};
-use traceql::syntax::ast::Scope;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::dictionary::ValueColumn;

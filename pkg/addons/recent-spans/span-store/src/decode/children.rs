@@ -6,11 +6,11 @@ use hashbrown::HashMap;
 use otlp::Span;
 use otlp::fields::{event, link};
 use otlp::protobuf_reader::messages;
+use query_syntax::ast::Scope;
 use scheduler::Stopped;
 use telemetry::Expected as _;
 use traceql::columns::{ChildRows, ColumnKey, Projection};
 use traceql::memory;
-use traceql::syntax::ast::Scope;
 
 use super::attribute_columns::AttributeColumns;
 use super::dictionary::ValueColumn;

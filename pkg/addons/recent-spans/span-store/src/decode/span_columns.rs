@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use query_syntax::Value;
+use query_syntax::ast::Scope;
+use query_syntax::value::{Kind, Status};
 use scheduler::Stopped;
-use traceql::Value;
 use traceql::columns::{Column, ColumnKey, Projection, SpanColumns, TraceRows};
 use traceql::memory;
-use traceql::syntax::ast::Scope;
-use traceql::value::{Kind, Status};
 
 use super::DecodedSpans;
 use super::dictionary::ValueColumn;

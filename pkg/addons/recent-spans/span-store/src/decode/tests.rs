@@ -2,10 +2,10 @@ use std::sync::Arc;
 
 use proto::otlp::common::any_value::Value as Otlp;
 use proto::otlp::trace::{Status as OtlpStatus, span};
-use traceql::Value;
+use query_syntax::Value;
+use query_syntax::ast::Scope;
+use query_syntax::value::{Kind, Status};
 use traceql::columns::{Column, ColumnKey, Projection, SpanColumns};
-use traceql::syntax::ast::Scope;
-use traceql::value::{Kind, Status};
 
 use super::SpanDecoder;
 use crate::log::record::Selection;

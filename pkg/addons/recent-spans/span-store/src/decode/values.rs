@@ -6,8 +6,8 @@ use std::sync::Arc;
 use otlp::AnyValue;
 use otlp::fields::array_value;
 use otlp::protobuf_reader::messages;
+use query_syntax::Value;
 use scheduler::Stopped;
-use traceql::Value;
 use traceql::columns::Column;
 use traceql::memory;
 

@@ -7,12 +7,13 @@ use hashbrown::HashMap;
 use otlp::fields::{event, key_value, link, resource, scope, span};
 use otlp::protobuf_reader::messages;
 use otlp::{Request, Span, WireError};
+use query_syntax::Value;
+use query_syntax::ast::{Expr, Scope};
 use scheduler::Stopped;
 use telemetry::Expected as _;
 use traceql::columns::{ChildRows, ColumnKey, Projection, SpanColumns};
 use traceql::memory;
-use traceql::syntax::ast::{Expr, Scope};
-use traceql::{EvaluationError, NeededValues, SpanFilter, TimeRange, Value};
+use traceql::{EvaluationError, NeededValues, SpanFilter, TimeRange};
 
 use super::source::{self, Source, Spans};
 use super::{Evaluation, Progress, QueryError, QueryOutcome, QueryRunner, QueryScope};

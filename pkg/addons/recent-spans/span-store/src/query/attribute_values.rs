@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use hashbrown::{HashMap, HashSet};
-use scheduler::Stopped;
-use traceql::columns::{Column, ColumnKey, Projection, SpanColumns};
-use traceql::syntax::ast::{
+use query_syntax::Value;
+use query_syntax::ast::{
     Attribute, BinaryOperator, Body, Expr, Field, Function, Intrinsic, MetricsExpr, MetricsQuery,
     Pipeline, Query, Scope, SpansetExpr,
 };
-use traceql::{EvaluationError, Options, Plan, TimeRange, Value};
+use scheduler::Stopped;
+use traceql::columns::{Column, ColumnKey, Projection, SpanColumns};
+use traceql::{EvaluationError, Options, Plan, TimeRange, memory};
 
 use super::{Evaluation, Progress, QueryError, QueryOutcome, QueryRunner, QueryScope};
 use crate::block_reader::{to_kind, to_status};
@@ -199,7 +200,7 @@ fn add_values(column: &Column, limit: usize, part: &mut ValuesByText) -> Result<
             if part.len() >= limit {
                 return Ok(());
             }
-            scheduler::reserve(2 * item.heap_bytes())?;
+            scheduler::reserve(2 * memory::value_bytes(item))?;
             part.insert(format!("{item:?}"), item.clone());
         }
     }

@@ -16,9 +16,10 @@ use prost::Message as _;
 use proto::otlp::common::{AnyValue, KeyValue, any_value};
 use proto::otlp::resource::Resource;
 use proto::otlp::trace::{ResourceSpans, ScopeSpans, Span, Status, TracesData, span};
+use query_syntax::Value;
+use query_syntax::ast::Scope;
 use scheduler::{JobClass, Scheduler};
-use traceql::syntax::ast::Scope;
-use traceql::{Options, Plan, TimeRange, Value};
+use traceql::{Options, Plan, TimeRange};
 
 use super::*;
 use crate::testing::{attribute, int, list, record, service, span, text as string};
@@ -93,7 +94,12 @@ fn metrics(text: &str, store: &Store) -> traceql::ResultSet {
 }
 
 fn metrics_in(text: &str, range: TimeRange, store: &Store) -> traceql::ResultSet {
-    let plan = Plan::new(&traceql::parse(text).unwrap(), range, Options::default()).unwrap();
+    let plan = Plan::new(
+        &query_syntax::parse(text).unwrap(),
+        range,
+        Options::default(),
+    )
+    .unwrap();
     let scope = QueryScope {
         from_ns: range.after_ns(),
         until_ns: range.until_ns(),

@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet, HashTable};
+use query_syntax::Value;
+use query_syntax::value::Kind;
 use scheduler::Stopped;
 use telemetry::Expected as _;
-use traceql::Value;
 use traceql::columns::{ChildRows, Column, ColumnKey, SpanColumns, TraceRows};
 use traceql::memory;
-use traceql::value::Kind;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::unique_spans::{SpanIdentity, resolve};

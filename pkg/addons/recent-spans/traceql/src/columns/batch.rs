@@ -9,11 +9,11 @@ use crate::columns::tree::{TREE_BYTES_PER_SPAN, TraceTree};
 use crate::columns::{ColumnKey, SpanColumns};
 use crate::eval::matched_children::MatchedChildren;
 use crate::memory::checkpoint_at;
-use crate::syntax::ast::{Field, Intrinsic, Scope};
-use crate::value::{Kind, Status, Value};
 
 mod values;
 
+use query_syntax::ast::{Field, Intrinsic, Scope};
+use query_syntax::value::{Kind, Status, Value};
 use values::merge;
 pub(crate) use values::{Axis, Bound, Dictionary, Numbers, Position, duration_ns, format_trace_id};
 

@@ -1,12 +1,13 @@
 //! Predicate pushdown: the values that spans must have to match a query. Spans that do not have them
 //! need not be loaded.
 
-use crate::columns::ColumnKey;
-use crate::syntax::ast::{
+use query_syntax::Value;
+use query_syntax::ast::{
     BinaryOperator, Body, Expr, Field, Intrinsic, MetricsExpr, Query, RelationSelection, Scope,
     SpansetExpr, SpansetOperator,
 };
-use crate::value::Value;
+
+use crate::columns::ColumnKey;
 
 /// The values that a query looks for, as far as they are known: at least one span of a matching trace has all
 /// values of one alternative.
@@ -175,7 +176,7 @@ mod tests {
     /// Returns whether spans with the name `A`, the service `shop` and the attribute `region = "eu"` are
     /// loaded for a query.
     fn is_loaded(query: &str) -> bool {
-        let query = crate::parse(query).unwrap();
+        let query = query_syntax::parse(query).unwrap();
         let has = |column: &ColumnKey, value: Option<&Value>| {
             let stored = match column {
                 ColumnKey::Name => "A",

@@ -1,8 +1,9 @@
 //! The columns that fields are calculated from.
 
+use query_syntax::ast::{Field, Intrinsic, Scope};
+
 use crate::columns::{ColumnKey, Projection};
 use crate::eval::program::Program;
-use crate::syntax::ast::{Field, Intrinsic, Scope};
 
 /// Adds the fields that a program reads.
 pub(crate) fn project_program(program: &Program, projection: &mut Projection) {

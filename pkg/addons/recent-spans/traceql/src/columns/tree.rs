@@ -6,9 +6,9 @@
 use std::ops::Range;
 
 use hashbrown::HashMap;
+use query_syntax::ast::Relation;
 
 use crate::columns::SpanColumns;
-use crate::syntax::ast::Relation;
 
 /// The approximate memory of a tree, in bytes for each span.
 pub(crate) const TREE_BYTES_PER_SPAN: usize = 64;

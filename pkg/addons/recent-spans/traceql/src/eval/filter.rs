@@ -5,12 +5,13 @@
 
 use std::ops::Range;
 
+use query_syntax::Value;
+use query_syntax::ast::{BinaryOperator, Field};
+
 use crate::columns::batch::{Axis, Batch, Bound, Dictionary, Numbers, Position};
 use crate::eval::bitmap::Bitmap;
 use crate::eval::matched_children::MatchedChildren;
 use crate::eval::program::{Node, Program};
-use crate::syntax::ast::{BinaryOperator, Field};
-use crate::value::Value;
 
 /// A program whose fields are bound to the columns of a batch.
 pub(crate) struct Filter<'a> {

@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use crate::value::Value;
+use query_syntax::Value;
 
 /// Values as the key of a hash table. Floats are the same if their bits are.
 #[derive(Clone, Debug)]

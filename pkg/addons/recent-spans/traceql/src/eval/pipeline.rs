@@ -1,6 +1,11 @@
 //! The stages that select spans: filters, structural operators, groups and scalar filters.
 
 use hashbrown::HashMap;
+use query_syntax::Value;
+use query_syntax::ast::{
+    Aggregate, Attribute, BinaryOperator, Field, Pipeline, RelationSelection, SpansetExpr,
+    SpansetOperator, Stage,
+};
 use scheduler::Stopped;
 
 use crate::columns::Projection;
@@ -14,11 +19,6 @@ use crate::eval::operators::holds;
 use crate::eval::program::Program;
 use crate::limits::EvaluationError;
 use crate::memory;
-use crate::syntax::ast::{
-    Aggregate, Attribute, BinaryOperator, Field, Pipeline, RelationSelection, SpansetExpr,
-    SpansetOperator, Stage,
-};
-use crate::value::Value;
 
 mod combiner;
 

@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
-use crate::eval::operators::{calculate, compare, holds, negate};
+use patterns::{PatternError, QueryPattern};
+use query_syntax::Value;
+use query_syntax::arithmetic::{calculate, negate};
+use query_syntax::ast::{BinaryOperator, Expr, Field, Intrinsic, UnaryOperator};
+
+use crate::eval::operators::{compare, holds};
 use crate::limits::EvaluationError;
-use crate::pattern::{PatternError, QueryPattern};
-use crate::syntax::ast::{BinaryOperator, Expr, Field, Intrinsic, UnaryOperator};
-use crate::value::Value;
 
 /// A compiled expression.
 #[derive(Clone, Debug)]
@@ -293,7 +295,7 @@ impl Compiler {
     /// Returns a literal that is compared with an id in the form of stored ids. Logs and other systems write ids in
     /// upper case, or without leading zeros.
     fn as_id(&self, field: usize, operand: Node) -> Node {
-        use crate::syntax::ast::Intrinsic::{LinkSpanId, LinkTraceId, ParentId, SpanId, TraceId};
+        use query_syntax::ast::Intrinsic::{LinkSpanId, LinkTraceId, ParentId, SpanId, TraceId};
         let digits = match self.fields.get(field) {
             Some(Field::Intrinsic(TraceId | LinkTraceId)) => 32,
             Some(Field::Intrinsic(SpanId | ParentId | LinkSpanId)) => 16,

@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use query_syntax::ast::{Body, Field, Intrinsic, MetricsExpr, Pipeline, Query, Scope};
+use query_syntax::value::{Status, Value};
 use scheduler::Stopped;
 
 use crate::columns::batch::{Batch, Bound, Position, duration_ns};
@@ -20,8 +22,6 @@ use crate::metrics::exemplars::{LabelSource, label_fields};
 use crate::metrics::time_range::TimeRange;
 use crate::results::second_stage::compare_labels;
 use crate::results::{FoundSpan, FoundTrace, Label, SearchResult, ServiceStats, SpanSet};
-use crate::syntax::ast::{Body, Field, Intrinsic, MetricsExpr, Pipeline, Query, Scope};
-use crate::value::{Status, Value};
 
 /// A search that is ready to be evaluated. Threads share it.
 #[derive(Clone, Debug)]

@@ -1,5 +1,7 @@
 //! A single filter `{ ... }`, for callers that read the matching spans themselves.
 
+use query_syntax::ast::{Expr, SpansetExpr};
+
 use crate::columns::batch::Batch;
 use crate::columns::needed_values::NeededValues;
 use crate::columns::projection::project_program;
@@ -9,7 +11,6 @@ use crate::eval::filter::Filter;
 use crate::eval::program::Program;
 use crate::limits::EvaluationError;
 use crate::metrics::time_range::TimeRange;
-use crate::syntax::ast::{Expr, SpansetExpr};
 
 /// A filter that is ready to be evaluated. Threads share it.
 #[derive(Clone, Debug)]

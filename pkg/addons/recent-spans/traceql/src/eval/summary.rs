@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use query_syntax::ast::{Attribute, Body, Field, Intrinsic, MetricsExpr, Query};
+use query_syntax::value::{Status, Value};
+
 use crate::columns::batch::{Batch, Position};
 use crate::columns::projection::project_field;
 use crate::columns::{Projection, SpanColumns};
@@ -15,8 +18,6 @@ use crate::metrics::grouping::{Assigner, MissingValues};
 use crate::metrics::series_part::SeriesPart;
 use crate::metrics::time_range::TimeRange;
 use crate::results::finish::value_at;
-use crate::syntax::ast::{Attribute, Body, Field, Intrinsic, MetricsExpr, Query};
-use crate::value::{Status, Value};
 
 /// The quantiles of a summary.
 const QUANTILES: [f64; 4] = [0.5, 0.9, 0.95, 0.99];

@@ -3,7 +3,7 @@
 //! Quantiles come from log-linear buckets: each doubling of the value is divided into 128 equal parts. A
 //! quantile is the average of its bucket, so it differs from the exact value by at most 1/128.
 
-use crate::value::Value;
+use query_syntax::Value;
 
 /// The largest relative difference between the result of `quantile_over_time()` and the exact quantile.
 pub const QUANTILE_RELATIVE_ERROR: f64 = 1.0 / 128.0;

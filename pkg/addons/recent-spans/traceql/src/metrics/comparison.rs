@@ -3,6 +3,8 @@
 //! Each column is read once. Columns of resources and traces are counted by resource and trace.
 
 use hashbrown::{HashMap, HashTable};
+use query_syntax::Value;
+use query_syntax::ast::{Expr, Field, Intrinsic, Scope};
 use scheduler::Stopped;
 
 use crate::columns::batch::{Batch, Bound, Dictionary};
@@ -18,8 +20,6 @@ use crate::metrics::exemplars::field_name;
 use crate::metrics::grouping::{IntervalFinder, list_label, nil_label};
 use crate::metrics::plan::Plan;
 use crate::metrics::well_known::WELL_KNOWN;
-use crate::syntax::ast::{Expr, Field, Intrinsic, Scope};
-use crate::value::Value;
 
 /// The largest number of counters that an attribute keeps: a graph has two for each interval and value.
 const MAX_KEPT_COUNTERS: usize = 1 << 18;
@@ -237,7 +237,7 @@ impl Comparison {
             match value {
                 Value::Array(elements) if elements.is_empty() => counts.add(&nil_label(), &wide)?,
                 Value::Array(elements) => {
-                    scheduler::reserve(2 * value.heap_bytes())?;
+                    scheduler::reserve(2 * memory::value_bytes(value))?;
                     counts.add(&list_label(elements), &wide)?;
                 }
                 value => counts.add(value, &wide)?,

@@ -6,6 +6,8 @@
 use std::ops::Range;
 
 use hashbrown::HashSet;
+use query_syntax::Value;
+use query_syntax::ast::{Attribute, Field, Intrinsic, Scope};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::columns::batch::{Batch, Bound, Position, format_trace_id};
@@ -14,8 +16,6 @@ use crate::memory::checkpoint_at;
 use crate::metrics::grouping::Assignment;
 use crate::metrics::time_range::TimeRange;
 use crate::results::Label;
-use crate::syntax::ast::{Attribute, Field, Intrinsic, Scope};
-use crate::value::Value;
 
 /// The number of exemplars in a slice of time.
 const PER_SLICE: usize = 2;

@@ -1,6 +1,8 @@
 //! Sorts spans into cells: the series by the values of `by()`, and the interval by their start.
 
 use hashbrown::HashMap;
+use query_syntax::Value;
+use query_syntax::ast::Expr;
 use scheduler::Stopped;
 
 use crate::columns::batch::Dictionary;
@@ -8,8 +10,6 @@ use crate::eval::group_key::GroupKey;
 use crate::limits::{EvaluationError, check_size};
 use crate::memory;
 use crate::metrics::time_range::TimeRange;
-use crate::syntax::ast::Expr;
-use crate::value::Value;
 
 /// The memory of a group apart from its cells, for its key, labels and series. In cells.
 const CELLS_PER_GROUP: usize = 32;

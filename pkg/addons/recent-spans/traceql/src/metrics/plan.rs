@@ -1,6 +1,8 @@
 //! The plan of a metrics query: what it reads, and how its parts become a result.
 
 use hashbrown::HashSet;
+use query_syntax::Value;
+use query_syntax::ast::{Attribute, Body, Field, Function, MetricsExpr, MetricsQuery, Query};
 
 use crate::columns::batch::Batch;
 use crate::columns::needed_values::NeededValues;
@@ -14,10 +16,6 @@ use crate::metrics::comparison::{Comparison, ComparisonPlan};
 use crate::metrics::exemplars::label_fields;
 use crate::metrics::series_part::SeriesPart;
 use crate::metrics::time_range::TimeRange;
-use crate::syntax::ast::{
-    Attribute, Body, Field, Function, Intrinsic, MetricsExpr, MetricsQuery, Query,
-};
-use crate::value::Value;
 
 /// A metrics query that is ready to be evaluated. Threads share it.
 #[derive(Clone, Debug)]
@@ -230,39 +228,6 @@ impl QueryPlan {
             Function::Compare { .. } => return QueryPart::Comparison(Comparison::default()),
         };
         QueryPart::Series(SeriesPart::new(cells, exemplars))
-    }
-}
-
-impl Function {
-    /// Returns whether each series has a label for its bucket or quantile.
-    pub(crate) fn has_buckets(&self) -> bool {
-        matches!(
-            self,
-            Self::QuantileOverTime(..) | Self::HistogramOverTime(_)
-        )
-    }
-
-    /// Returns the field whose values are measured.
-    pub(crate) fn field(&self) -> Option<&Field> {
-        match self {
-            Self::Rate | Self::CountOverTime | Self::Compare { .. } => None,
-            Self::MinOverTime(attribute)
-            | Self::MaxOverTime(attribute)
-            | Self::SumOverTime(attribute)
-            | Self::AvgOverTime(attribute)
-            | Self::QuantileOverTime(attribute, _)
-            | Self::HistogramOverTime(attribute) => Some(&attribute.field),
-        }
-    }
-
-    /// Returns whether results are in seconds. Only `duration` is, except for quantiles and histograms.
-    pub(crate) fn is_in_seconds(&self) -> bool {
-        use Intrinsic::{Duration, EventTimeSinceStart, TraceDuration};
-        match self.field() {
-            Some(Field::Intrinsic(Duration)) => true,
-            Some(Field::Intrinsic(TraceDuration | EventTimeSinceStart)) => self.has_buckets(),
-            _ => false,
-        }
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::mem::discriminant;
 
+use query_syntax::Value;
+use query_syntax::ast::{Field, Function};
 use scheduler::Stopped;
 
 use crate::columns::batch::{Batch, Bound, Dictionary, Numbers};
@@ -15,8 +17,6 @@ use crate::metrics::exemplars::{Exemplars, LabelSource};
 use crate::metrics::grouping::{Assigner, Groups, MissingValues, list_label, nil_label};
 use crate::metrics::plan::{Plan, QueryPlan};
 use crate::metrics::well_known::is_well_known;
-use crate::syntax::ast::{Field, Function};
-use crate::value::Value;
 
 /// The cells of a query's series.
 #[derive(Clone, Debug)]

@@ -27,7 +27,7 @@ pub enum InvalidTimeRange {
     #[error("the end must be after the start")]
     EndBeforeStart,
     /// There would be more than [`MAX_STEPS`] steps.
-    #[error("the step is too small: this time range needs at least {}", crate::value::format_duration(*minimum_ns as i64))]
+    #[error("the step is too small: this time range needs at least {}", query_syntax::value::format_duration(*minimum_ns as i64))]
     StepTooSmall {
         /// The smallest possible step, in nanoseconds.
         minimum_ns: u64,

@@ -1,6 +1,6 @@
 //! Attributes that always have a label.
 
-use crate::syntax::ast::{Field, Scope};
+use query_syntax::ast::{Field, Scope};
 
 /// Attributes that appear with the value "nil" if a span does not have them.
 pub(crate) const WELL_KNOWN: [(Scope, &str); 11] = [

@@ -8,11 +8,11 @@
 use std::sync::Arc;
 
 use encoding::{Fields, put_signed, put_varint};
+use query_syntax::value::{Kind, Status, Value};
 
 use crate::limits::MalformedPart;
 use crate::memory;
 use crate::results::Label;
-use crate::value::{Kind, Status, Value};
 
 mod parts;
 

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use query_syntax::Value;
+use query_syntax::ast::{Function, MetricsExpr};
+
 use crate::limits::{EvaluationError, check_size};
 use crate::memory;
 use crate::metrics::buckets::{
@@ -15,8 +18,6 @@ use crate::metrics::plan::{Part, Plan, QueryPart, QueryPlan};
 use crate::metrics::time_range::TimeRange;
 use crate::results::second_stage::{Operand, compare_values, sort_by_labels};
 use crate::results::{Exemplar, Label, ResultSet, Sample, Series};
-use crate::syntax::ast::{Function, MetricsExpr};
-use crate::value::Value;
 
 /// The number of values that take about as much space in a response as the labels of a series.
 const VALUES_PER_SERIES: usize = 10;

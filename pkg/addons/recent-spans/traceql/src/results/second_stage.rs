@@ -3,15 +3,16 @@
 use std::cmp::Ordering;
 
 use hashbrown::HashMap;
+use query_syntax::Value;
+use query_syntax::arithmetic::calculate;
+use query_syntax::ast::BinaryOperator;
 use scheduler::Stopped;
 
 use crate::eval::group_key::GroupKey;
-use crate::eval::operators::{calculate, compare};
+use crate::eval::operators::compare;
 use crate::memory;
 use crate::results::Label;
 use crate::results::finish::Line;
-use crate::syntax::ast::BinaryOperator;
-use crate::value::Value;
 
 /// A side of a calculation.
 #[derive(Clone, Debug)]
@@ -171,7 +172,7 @@ pub(crate) fn sort_by_labels(lines: &mut [Line]) -> Result<(), Stopped> {
     // Series share long values, but a sort reads them for each series and cannot be stopped. So their total length
     // is limited, too: to 16 times the memory.
     let labels = lines.iter().flat_map(|line| &line.labels);
-    let text_bytes: usize = labels.map(|label| label.value.heap_bytes()).sum();
+    let text_bytes: usize = labels.map(|label| memory::value_bytes(&label.value)).sum();
     scheduler::reserve(size_of_val(lines).max(text_bytes / 16))?;
     let mut comparisons = 0;
     lines.sort_by(|left, right| {

@@ -1,5 +1,6 @@
-use spanmill_traceql::value::Value;
-use spanmill_traceql::{Options, tag_condition};
+use query_syntax::Value;
+use query_syntax::tag_condition;
+use spanmill_traceql::Options;
 
 use crate::shop::{evaluate, instant, lines, span};
 use crate::spans::{Span, text};

@@ -1,6 +1,7 @@
+use query_syntax::Value;
+use query_syntax::parse;
 use scheduler::{JobClass, Scheduler};
-use spanmill_traceql::value::Value;
-use spanmill_traceql::{EvaluationError, Options, Part, Plan, TimeRange, parse};
+use spanmill_traceql::{EvaluationError, Options, Part, Plan, TimeRange};
 
 use crate::shop::{SECOND, START, evaluate, instant, lines, minutes, span};
 use crate::spans::{Link, Span, columns, text};

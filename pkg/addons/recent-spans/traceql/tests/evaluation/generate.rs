@@ -1,7 +1,7 @@
 //! Random spans and queries, from a seed.
 
-use spanmill_traceql::syntax::ast::*;
-use spanmill_traceql::value::{Kind, Status, Value};
+use query_syntax::ast::*;
+use query_syntax::value::{Kind, Status, Value};
 
 use crate::spans::{Event, Link, Span, text};
 

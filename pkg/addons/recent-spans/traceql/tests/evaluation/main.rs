@@ -11,7 +11,6 @@
 mod filters;
 mod functions;
 mod generate;
-mod query_corpus;
 mod random_queries;
 mod reference;
 mod searches;

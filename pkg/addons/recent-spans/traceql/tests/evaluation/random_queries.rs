@@ -1,4 +1,4 @@
-use spanmill_traceql::syntax::ast::{Body, Function, MetricsExpr, MetricsQuery, Query};
+use query_syntax::ast::{Body, Function, MetricsExpr, MetricsQuery, Query};
 use spanmill_traceql::{Options, Part, Plan, TimeRange};
 
 use crate::generate::{BASE, Random, SECOND};

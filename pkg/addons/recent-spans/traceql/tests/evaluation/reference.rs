@@ -7,9 +7,9 @@ mod trace;
 
 use std::collections::BTreeMap;
 
+use query_syntax::Value;
+use query_syntax::ast::*;
 use spanmill_traceql::metrics::time_range::TimeRange;
-use spanmill_traceql::syntax::ast::*;
-use spanmill_traceql::value::Value;
 
 use crate::spans::Span;
 use expressions::number;

@@ -1,9 +1,8 @@
+use query_syntax::Value;
+use query_syntax::ast::{Attribute, Field, Intrinsic};
+use query_syntax::parse;
 use spanmill_traceql::results::{SearchResult, ServiceStats};
-use spanmill_traceql::syntax::ast::{Attribute, Field, Intrinsic};
-use spanmill_traceql::value::Value;
-use spanmill_traceql::{
-    Options, SearchLimits, SearchPart, SearchPlan, SummaryPart, SummaryPlan, parse,
-};
+use spanmill_traceql::{Options, SearchLimits, SearchPart, SearchPlan, SummaryPart, SummaryPlan};
 
 use crate::shop::{SECOND, START, instant, span};
 use crate::spans::{Span, columns, text};

@@ -1,7 +1,8 @@
 //! A few spans whose results are worked out by hand.
 
-use spanmill_traceql::value::{Kind, Status, Value};
-use spanmill_traceql::{EvaluationError, Options, Part, Plan, ResultSet, TimeRange, parse};
+use query_syntax::parse;
+use query_syntax::value::{Kind, Status, Value};
+use spanmill_traceql::{EvaluationError, Options, Part, Plan, ResultSet, TimeRange};
 
 use crate::spans::{Event, Span, columns, text};
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use query_syntax::ast::Scope;
+use query_syntax::value::{Kind, Status, Value};
 use spanmill_traceql::columns::{ChildRows, Column, ColumnKey, SpanColumns, TraceRows};
-use spanmill_traceql::syntax::ast::Scope;
-use spanmill_traceql::value::{Kind, Status, Value};
 
 /// An attribute of a span, its resource, its library, an event or a link.
 pub(crate) type Attribute = (String, Value);

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use traceql::Value;
+use query_syntax::Value;
+use query_syntax::ast::{Body, Expr, Field, Function, MetricsQuery};
 use traceql::results::{Label, ResultSet};
-use traceql::syntax::ast::{Body, Expr, Field, Function, MetricsQuery};
 use ui::query::{Comparison, Difference};
 
 use super::narrower_queries::{metrics_query, of_selection};
@@ -85,7 +85,7 @@ impl Share {
 
 /// Returns the values that are more frequent in the selection than in the baseline of the result of `query`.
 pub(super) fn comparison(query: &str, result: &ResultSet) -> Comparison {
-    let parsed = traceql::parse(query).ok();
+    let parsed = query_syntax::parse(query).ok();
     let asked = parsed.as_ref().and_then(|query| match &query.body {
         Body::Metrics(expression) => metrics_query(expression),
         Body::Spans(_) => None,

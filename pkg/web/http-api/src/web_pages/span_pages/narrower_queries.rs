@@ -1,11 +1,11 @@
 //! Drill-down queries: they select the spans of one series, or with one value of an attribute.
 
-use traceql::Value;
-use traceql::results::Label;
-use traceql::syntax::ast::{
+use query_syntax::Value;
+use query_syntax::ast::{
     Attribute, BinaryOperator, Body, Expr, Field, Function, Intrinsic, MetricsExpr, MetricsQuery,
     Pipeline, SpansetExpr, Stage,
 };
+use traceql::results::Label;
 
 /// The longest value in a link, in bytes. Servers and proxies limit the length of a URL.
 pub(super) const MAX_LINKED_BYTES: usize = 500;
@@ -112,7 +112,7 @@ fn has_elements(attribute: &Attribute, label: &Value) -> Option<Expr> {
     let elements: Vec<serde_json::Value> = serde_json::from_str(text).ok()?;
     let condition = |element: &serde_json::Value| format!("{attribute} = {element}");
     let conditions: Vec<String> = elements.iter().map(condition).collect();
-    let query = traceql::parse(&format!("{{ ({}) }}", conditions.join(" && "))).ok()?;
+    let query = query_syntax::parse(&format!("{{ ({}) }}", conditions.join(" && "))).ok()?;
     match &spans_of(&query.body)?.spansets {
         SpansetExpr::Filter(filter) => Some(filter.clone()),
         _ => None,
@@ -121,9 +121,9 @@ fn has_elements(attribute: &Attribute, label: &Value) -> Option<Expr> {
 
 /// Reads a constant such as `error` or `15ms`.
 fn constant(text: &str) -> Value {
-    let parsed = traceql::parse(&format!("{{ duration = {text} }}"))
-        .or_else(|_| traceql::parse(&format!("{{ status = {text} }}")))
-        .or_else(|_| traceql::parse(&format!("{{ kind = {text} }}")));
+    let parsed = query_syntax::parse(&format!("{{ duration = {text} }}"))
+        .or_else(|_| query_syntax::parse(&format!("{{ status = {text} }}")))
+        .or_else(|_| query_syntax::parse(&format!("{{ kind = {text} }}")));
     match parsed.map(|query| query.body) {
         Ok(Body::Spans(Pipeline {
             spansets: SpansetExpr::Filter(Expr::Binary { right, .. }),
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     fn series_query(query: &str, labels: &[(&str, Value)]) -> String {
-        let parsed = traceql::parse(query).unwrap();
+        let parsed = query_syntax::parse(query).unwrap();
         let Body::Metrics(expression) = parsed.body else {
             panic!("{query}");
         };
@@ -183,7 +183,7 @@ mod tests {
         });
         let labels: Vec<_> = labels.collect();
         let narrowed = of_series(&expression, &labels).unwrap();
-        assert!(traceql::parse(&narrowed).is_ok(), "{narrowed}");
+        assert!(query_syntax::parse(&narrowed).is_ok(), "{narrowed}");
         narrowed
     }
 

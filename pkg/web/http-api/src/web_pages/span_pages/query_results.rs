@@ -2,9 +2,10 @@
 
 use std::fmt::Display;
 
+use query_syntax::Value;
+use query_syntax::ast::{BinaryOperator, Expr, Field, Function, Intrinsic, MetricsExpr};
+use traceql::TimeRange;
 use traceql::results::{FoundSpan, ResultSet, SearchResult};
-use traceql::syntax::ast::{BinaryOperator, Expr, Field, Function, Intrinsic, MetricsExpr};
-use traceql::{TimeRange, Value};
 use ui::query::{Exemplar, Graph, Series, Traces, Unit};
 
 use super::narrower_queries::of_series;

@@ -4,7 +4,7 @@ use proto::otlp::common::any_value::Value as Content;
 use proto::otlp::common::{AnyValue, KeyValue};
 use proto::otlp::resource::Resource;
 use proto::otlp::trace::{ResourceSpans, ScopeSpans, Span, TracesData};
-use traceql::Value;
+use query_syntax::Value;
 use traceql::results::{Label, ResultSet, Sample, Series};
 use ui::query::{Difference, Unit};
 
@@ -104,7 +104,7 @@ fn units_follow_from_the_query() {
         ),
         ("({ } | rate()) * 60", Unit::PerSecond),
     ] {
-        let Body::Metrics(expression) = traceql::parse(query).unwrap().body else {
+        let Body::Metrics(expression) = query_syntax::parse(query).unwrap().body else {
             panic!("{query}");
         };
         let range = TimeRange::graph(100 * SECOND, 110 * SECOND, SECOND).unwrap();
@@ -120,9 +120,9 @@ fn units_follow_from_the_query() {
 #[test]
 fn examples_can_be_run_as_searches() {
     for example in examples(&ServicesResponse::default()) {
-        let body = traceql::parse(&example.query).unwrap().body;
+        let body = query_syntax::parse(&example.query).unwrap().body;
         let search = FoundTraces::query(narrower_queries::spans_of(&body).unwrap());
-        assert!(traceql::parse(&search).is_ok(), "{search}");
+        assert!(query_syntax::parse(&search).is_ok(), "{search}");
     }
 }
 

@@ -13,9 +13,9 @@ use proto::otlp::trace::Span;
 use proto::otlp::trace::span::SpanKind;
 use proto::otlp::trace::status::StatusCode;
 use query_api::span_queries::TraceAnswer;
+use query_syntax::Value;
+use query_syntax::ast::Expr;
 use scheduler::{Stopped, reserve};
-use traceql::Value;
-use traceql::syntax::ast::Expr;
 use ui::prepared_queries::attribute;
 use ui::trace::{Attribute, Event, Source, SpanLink, Trace};
 

@@ -1,12 +1,12 @@
 //! Lists of attribute names and values.
 
-use traceql::syntax::ast::{Attribute, Body, Pipeline, SpansetExpr};
-use traceql::value::Kind;
+use query_syntax::ast::{Attribute, Body, Pipeline, SpansetExpr};
+use query_syntax::value::Kind;
 
 use super::*;
 
-fn condition(filter: &str) -> traceql::syntax::ast::Expr {
-    match traceql::parse(filter).unwrap().body {
+fn condition(filter: &str) -> query_syntax::ast::Expr {
+    match query_syntax::parse(filter).unwrap().body {
         Body::Spans(Pipeline {
             spansets: SpansetExpr::Filter(expression),
             ..

@@ -16,7 +16,7 @@ fn blocks_without_the_needed_value_are_not_loaded() {
         }
 
         fn needed_values(&self) -> NeededValues {
-            NeededValues::of(&traceql::parse("{ span.region = `b` }").unwrap())
+            NeededValues::of(&query_syntax::parse("{ span.region = `b` }").unwrap())
         }
 
         fn start(&self) -> Self::Part {

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use hashbrown::HashMap;
+use query_syntax::Value;
 use scheduler::Stopped;
 
 use crate::columns::Column;
 use crate::memory;
-use crate::value::Value;
 
 /// The values of a field.
 #[derive(Clone, Debug)]
@@ -178,7 +178,7 @@ impl<'a> Dictionary<'a> {
         memory::reserve_items::<Value>(self.len())?;
         for value in self.values.to_mut().iter_mut().chain([&mut self.default]) {
             if let Value::Array(elements) = &*value {
-                scheduler::reserve(2 * value.heap_bytes())?;
+                scheduler::reserve(2 * memory::value_bytes(value))?;
                 *value = replace(elements);
             }
         }

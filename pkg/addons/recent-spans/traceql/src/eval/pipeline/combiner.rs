@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
+use query_syntax::ast::{Relation, RelationSelection, SpansetOperator};
+
 use super::Groups;
 use crate::columns::batch::Batch;
 use crate::columns::tree::{TREE_BYTES_PER_SPAN, TraceTree};
 use crate::eval::bitmap::Bitmap;
-use crate::syntax::ast::{Relation, RelationSelection, SpansetOperator};
 
 /// Combines two sets of spans, trace by trace.
 struct Combiner<'a> {

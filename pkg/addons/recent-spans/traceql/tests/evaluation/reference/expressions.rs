@@ -1,7 +1,7 @@
 //! Evaluates an expression for one span: logic, comparisons and arithmetic.
 
-use spanmill_traceql::syntax::ast::*;
-use spanmill_traceql::value::Value;
+use query_syntax::Value;
+use query_syntax::ast::*;
 
 use super::fields::field_value;
 use super::trace::Trace;

@@ -1,7 +1,7 @@
 //! Reads the attributes and intrinsics of a span.
 
-use spanmill_traceql::syntax::ast::*;
-use spanmill_traceql::value::Value;
+use query_syntax::Value;
+use query_syntax::ast::*;
 
 use super::trace::Trace;
 use crate::spans::{Attribute as KeyValue, Span};

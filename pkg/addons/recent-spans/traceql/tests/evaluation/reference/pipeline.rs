@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use spanmill_traceql::syntax::ast::*;
-use spanmill_traceql::value::Value;
+use query_syntax::Value;
+use query_syntax::ast::*;
 
 use super::expressions::{calculate, compare_numbers, number};
 use super::fields::first_value;

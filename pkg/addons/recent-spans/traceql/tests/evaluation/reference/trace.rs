@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use spanmill_traceql::syntax::ast::{Relation, Scope};
+use query_syntax::ast::{Relation, Scope};
 
 use crate::spans::Span;
 

@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use traceql::Value;
+use query_syntax::Value;
+use query_syntax::ast::Expr;
 use traceql::eval::summary::SummaryGroup;
-use traceql::syntax::ast::Expr;
 
 use super::super::narrower_queries::MAX_LINKED_BYTES;
 use super::super::query_results::text_of;

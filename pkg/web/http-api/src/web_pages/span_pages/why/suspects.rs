@@ -6,9 +6,9 @@ mod ranking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use traceql::Value;
+use query_syntax::Value;
+use query_syntax::ast::Expr;
 use traceql::results::ResultSet;
-use traceql::syntax::ast::Expr;
 use ui::prepared_queries::quoted;
 use ui::why::Suspect;
 

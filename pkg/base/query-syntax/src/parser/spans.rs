@@ -1,13 +1,13 @@
 //! Spansets and the stages after them.
 
 use super::{Parsed, Parser};
-use crate::syntax::ast::{
+use crate::ast::{
     Aggregate, Expr, MetricsExpr, Pipeline, Relation, RelationSelection, SpansetExpr,
     SpansetOperator, Stage,
 };
-use crate::syntax::error::Mistake;
-use crate::syntax::lexer::Token;
-use crate::syntax::validate::Operand;
+use crate::error::Mistake;
+use crate::lexer::Token;
+use crate::validate::Operand;
 use crate::value::Value;
 
 /// The operators that select spans by their position in the trace.

@@ -1,6 +1,6 @@
 //! The names of fields and constants in a query.
 
-use crate::syntax::ast::{Intrinsic, Scope};
+use crate::ast::{Intrinsic, Scope};
 use crate::value::{Kind, Status, Value};
 
 /// The names of the fields that are not attributes.
@@ -65,6 +65,7 @@ impl Scope {
     ];
 
     /// Returns the name in a query.
+    #[inline]
     pub fn name(self) -> &'static str {
         match self {
             Self::Span => "span",

@@ -5,8 +5,6 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::memory::arc_bytes;
-
 /// A value with its type. Values of different types are different: the integer 500 is not the string
 /// "500".
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -37,7 +35,34 @@ pub enum Value {
 }
 
 impl Value {
+    /// Returns an integer, a float or a duration in nanoseconds as a number.
+    #[inline]
+    pub fn as_number(&self) -> Option<f64> {
+        match self {
+            Value::Int(number) | Value::Duration(number) => Some(*number as f64),
+            Value::Float(number) => Some(*number),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the value is missing. An attribute with an unusable value is not.
+    #[inline]
+    pub fn is_nil(&self) -> bool {
+        matches!(self, Value::Nil)
+    }
+
+    /// Returns whether a query can use the value.
+    #[inline]
+    pub fn is_present(&self) -> bool {
+        match self {
+            Value::Nil => false,
+            Value::Array(elements) => !elements.is_empty(),
+            _ => true,
+        }
+    }
+
     /// Returns the value as it appears in labels: durations, statuses and kinds are strings.
+    #[inline]
     pub fn to_label(&self) -> Value {
         match self {
             Value::Duration(nanoseconds) => Value::String(format_duration(*nanoseconds).into()),
@@ -47,18 +72,8 @@ impl Value {
         }
     }
 
-    /// Returns the memory of a string or a list, in bytes. Clones share it.
-    pub fn heap_bytes(&self) -> usize {
-        match self {
-            Value::String(text) => arc_bytes(&**text),
-            Value::Array(items) => {
-                arc_bytes(&**items) + items.iter().map(Value::heap_bytes).sum::<usize>()
-            }
-            _ => 0,
-        }
-    }
-
     /// Returns a hash of the type and the bits, for tables of distinct values.
+    #[inline]
     pub fn fingerprint(&self) -> u64 {
         match self {
             Value::Nil => 0,
@@ -109,6 +124,7 @@ impl Status {
     pub const ALL: [Self; 3] = [Self::Unset, Self::Ok, Self::Error];
 
     /// Returns the status as it is written in a query.
+    #[inline]
     pub fn as_str(self) -> &'static str {
         match self {
             Status::Error => "error",
@@ -130,6 +146,7 @@ impl Kind {
     ];
 
     /// Returns the kind as it is written in a query.
+    #[inline]
     pub fn as_str(self) -> &'static str {
         match self {
             Kind::Unspecified => "unspecified",

@@ -4,8 +4,8 @@ mod literals;
 
 use std::ops::Range;
 
-use crate::syntax::ast::{Attribute, Field, Intrinsic, Scope};
-use crate::syntax::error::{Mistake, quote};
+use crate::ast::{Attribute, Field, Intrinsic, Scope};
+use crate::error::{Mistake, quote};
 use crate::value::Value;
 
 /// The operators and brackets. Each symbol comes before its prefixes, so that the longest match wins.

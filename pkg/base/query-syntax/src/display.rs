@@ -2,12 +2,12 @@
 
 use std::fmt::{Display, Formatter, Result, Write};
 
-use crate::syntax::ast::{
+use crate::ast::{
     Aggregate, Attribute, BinaryOperator, Body, Expr, Function, MetricsExpr, MetricsQuery,
     Pipeline, Query, SpansetExpr, SpansetOperator, Stage, UnaryOperator,
 };
-use crate::syntax::fields;
-use crate::syntax::parser::STRUCTURAL_OPERATORS;
+use crate::fields;
+use crate::parser::STRUCTURAL_OPERATORS;
 use crate::value::Value;
 
 /// The units of durations, largest first, with their nanoseconds.

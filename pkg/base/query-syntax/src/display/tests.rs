@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 
+use crate::ast::*;
 use crate::parse;
-use crate::syntax::ast::*;
 use crate::value::{Kind, Status, Value};
 
 fn attribute() -> impl Strategy<Value = Attribute> {

@@ -4,13 +4,13 @@ mod expression;
 mod metrics;
 mod spans;
 
-use crate::pattern::Budget;
-use crate::syntax::ast::{Attribute, Body, Field, Hint, Intrinsic, MetricsExpr, Query};
-use crate::syntax::error::{Mistake, ParseError, quote};
-use crate::syntax::fields;
-use crate::syntax::lexer::{Lexeme, Lexer, Token};
+use crate::ast::{Attribute, Body, Field, Hint, Intrinsic, MetricsExpr, Query};
+use crate::error::{Mistake, ParseError, quote};
+use crate::fields;
+use crate::lexer::{Lexeme, Lexer, Token};
 use crate::value::Value;
 
+use patterns::Budget;
 pub(crate) use spans::STRUCTURAL_OPERATORS;
 use spans::{Part, into_pipeline};
 

@@ -3,7 +3,7 @@
 use std::str::Chars;
 
 use super::Lexer;
-use crate::syntax::error::{Mistake, quote};
+use crate::error::{Mistake, quote};
 use crate::value::Value;
 
 /// The units of durations in nanoseconds. The micro sign has two code points.

@@ -357,3 +357,57 @@ pub struct Hint {
     /// The value.
     pub value: Value,
 }
+
+impl BinaryOperator {
+    /// Returns whether it is one of `=`, `!=`, `<`, `<=`, `>` and `>=`.
+    #[inline]
+    pub fn is_comparison(self) -> bool {
+        use BinaryOperator::*;
+        matches!(
+            self,
+            Equal | NotEqual | Less | LessOrEqual | Greater | GreaterOrEqual
+        )
+    }
+
+    /// Returns whether it is `=~` or `!~`.
+    #[inline]
+    pub fn is_match(self) -> bool {
+        matches!(self, Self::Matches | Self::NotMatches)
+    }
+}
+
+impl Function {
+    /// Returns whether each series has a label for its bucket or quantile.
+    #[inline]
+    pub fn has_buckets(&self) -> bool {
+        matches!(
+            self,
+            Self::QuantileOverTime(..) | Self::HistogramOverTime(_)
+        )
+    }
+
+    /// Returns the field whose values are measured.
+    #[inline]
+    pub fn field(&self) -> Option<&Field> {
+        match self {
+            Self::Rate | Self::CountOverTime | Self::Compare { .. } => None,
+            Self::MinOverTime(attribute)
+            | Self::MaxOverTime(attribute)
+            | Self::SumOverTime(attribute)
+            | Self::AvgOverTime(attribute)
+            | Self::QuantileOverTime(attribute, _)
+            | Self::HistogramOverTime(attribute) => Some(&attribute.field),
+        }
+    }
+
+    /// Returns whether results are in seconds. Only `duration` is, except for quantiles and histograms.
+    #[inline]
+    pub fn is_in_seconds(&self) -> bool {
+        use Intrinsic::{Duration, EventTimeSinceStart, TraceDuration};
+        match self.field() {
+            Some(Field::Intrinsic(Duration)) => true,
+            Some(Field::Intrinsic(TraceDuration | EventTimeSinceStart)) => self.has_buckets(),
+            _ => false,
+        }
+    }
+}

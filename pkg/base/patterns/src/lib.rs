@@ -1,6 +1,6 @@
 //! Regular expressions with a bounded cost, for queries and filter policies.
 //!
-//! The `regex` crate can need seconds to compile or match a short pattern, and cannot be interrupted. So this module
+//! The `regex` crate can need seconds to compile or match a short pattern, and cannot be interrupted. So this crate
 //! calls its parts in small steps, with checkpoints between them. Limits: `docs/reference/regular-expressions.md`.
 
 mod filter_pattern;
@@ -72,7 +72,7 @@ pub struct Budget {
 
 /// A pattern in RE2 syntax that matches whole strings, with a lazy DFA. The dot also matches a line break.
 #[derive(Debug)]
-pub(crate) struct QueryPattern {
+pub struct QueryPattern {
     dfa: DFA,
     caches: Pool<Option<Cache>>,
     bytes_per_checkpoint: usize,
@@ -131,11 +131,12 @@ impl Budget {
 
 impl QueryPattern {
     /// Checks the syntax and the size, without building an automaton.
-    pub(crate) fn parse(text: &str, budget: &mut Budget) -> Result<Hir, PatternError> {
+    pub fn parse(text: &str, budget: &mut Budget) -> Result<Hir, PatternError> {
         translate(&re2_syntax::rewrite(text), Dialect::Query, budget)
     }
 
-    pub(crate) fn compile(text: &str) -> Result<Self, PatternError> {
+    /// Builds the automaton. The pattern has the whole size limit for itself.
+    pub fn compile(text: &str) -> Result<Self, PatternError> {
         let budget = &mut Budget::default();
         let whole = Hir::concat(vec![Self::parse(text, budget)?, Hir::look(Look::End)]);
         let dfa = lazy_dfa(&whole, CACHE_BYTES, budget)?;
@@ -147,11 +148,13 @@ impl QueryPattern {
     }
 
     /// Returns whether the whole text matches. In a stopped job the result is meaningless, and the next checkpoint fails.
-    pub(crate) fn is_match(&self, text: &str) -> bool {
+    #[inline]
+    pub fn is_match(&self, text: &str) -> bool {
         self.search(text.as_bytes()).unwrap_or(false)
     }
 
     /// Returns `None` if the job has stopped. The DFA cannot fail, because it may clear its cache without a limit.
+    #[inline]
     fn search(&self, text: &[u8]) -> Option<bool> {
         let (dfa, mut cache) = (&self.dfa, self.caches.get());
         let cache = cache.get_or_insert_with(|| dfa.create_cache());

@@ -1,6 +1,6 @@
 //! Replays the corpus of the fuzz target: its first inputs, and those that once failed.
 
-#[path = "../../fuzz/round_trip.rs"]
+#[path = "../fuzz/round_trip.rs"]
 mod round_trip;
 
 #[test]

@@ -1,7 +1,7 @@
 //! Translates searches by `key=value`, which are older than TraceQL and have no types.
 
-use crate::syntax::ast::Expr;
-use crate::syntax::fields::constant;
+use crate::ast::Expr;
+use crate::fields::constant;
 use crate::value::Value;
 
 /// Returns a condition in parentheses for the spans with a tag. The value matches text, and the number or boolean

@@ -1,5 +1,5 @@
 use super::{MAX_QUERY_BYTES, parse};
-use crate::syntax::ast::Attribute;
+use crate::ast::Attribute;
 
 /// Returns the message for a wrong query.
 fn error(text: &str) -> String {
@@ -403,4 +403,16 @@ fn setting_has_no_total_limit_for_patterns_and_parses_in_a_stopped_job() {
     let ran =
         scheduler::Scheduler::default().run_here("a", scheduler::JobClass::REQUEST, in_stopped_job);
     assert_eq!(ran, Ok((true, false)));
+}
+
+#[test]
+fn patterns_of_a_query_share_the_size_limit() {
+    let query = |count| {
+        crate::parse(&format!(
+            "{{ {} }}",
+            vec![r"name =~ `\pL{40}`"; count].join(" || ")
+        ))
+    };
+    assert!(query(2).is_ok());
+    assert!(query(20).unwrap_err().message.contains("size limit"));
 }

@@ -1,12 +1,10 @@
 //! Metrics functions, and calculations with their results.
 
 use super::{Parsed, Parser};
-use crate::eval::operators::calculate;
-use crate::syntax::ast::{
-    Attribute, BinaryOperator, Function, MetricsExpr, MetricsQuery, Pipeline,
-};
-use crate::syntax::error::Mistake;
-use crate::syntax::lexer::Token;
+use crate::arithmetic::calculate;
+use crate::ast::{Attribute, BinaryOperator, Function, MetricsExpr, MetricsQuery, Pipeline};
+use crate::error::Mistake;
+use crate::lexer::Token;
 use crate::value::Value;
 
 /// The maximum number of fields in `by(...)`. Functions that add a label of their own have one less.

@@ -1,12 +1,13 @@
 //! Expressions over the fields of one span, by precedence climbing.
 
+use patterns::{Budget, QueryPattern};
+
 use super::{MAX_DEPTH, MAX_PATTERNS, Parsed, Parser, negate};
-use crate::eval::program::{Node, Program};
-use crate::pattern::{Budget, QueryPattern};
-use crate::syntax::ast::{BinaryOperator, Expr, UnaryOperator};
-use crate::syntax::error::Mistake;
-use crate::syntax::lexer::Token;
-use crate::syntax::validate::{Operand, ValueType, check_binary, check_unary};
+use crate::arithmetic::fold_constants;
+use crate::ast::{BinaryOperator, Expr, UnaryOperator};
+use crate::error::Mistake;
+use crate::lexer::Token;
+use crate::validate::{Operand, ValueType, check_binary, check_unary};
 use crate::value::Value;
 
 /// How tightly operators bind. `&&` and `||` are equal.
@@ -85,8 +86,8 @@ impl<'a> Parser<'a> {
     /// Parses a number or a duration, or a calculation with them such as `2 * 50ms`.
     pub(super) fn calculated_number(&mut self) -> Parsed<Value> {
         let operand = self.operators(SUM)?;
-        match Program::compile(&operand.expr).map(|program| program.root) {
-            Ok(Node::Literal(value)) if value.as_number().is_some_and(f64::is_finite) => Ok(value),
+        match fold_constants(&operand.expr) {
+            value if value.as_number().is_some_and(f64::is_finite) => Ok(value),
             _ => Err(Mistake::new(
                 operand.offset,
                 "expected a number or a duration",

@@ -90,18 +90,6 @@ fn mistake_in_a_pattern_is_described_in_one_line() {
 }
 
 #[test]
-fn patterns_of_a_query_share_the_size_limit() {
-    let query = |count| {
-        crate::parse(&format!(
-            "{{ {} }}",
-            vec![r"name =~ `\pL{40}`"; count].join(" || ")
-        ))
-    };
-    assert!(query(2).is_ok());
-    assert!(query(20).unwrap_err().message.contains("size limit"));
-}
-
-#[test]
 fn long_lists_and_deep_nesting_are_accepted() {
     let names: Vec<_> = (0..1_000)
         .map(|number| format!("{number}-checkout-service-in-the-eastern-region"))

@@ -1,7 +1,7 @@
 //! Type checker: rejects expressions that cannot be true for any span.
 
-use crate::syntax::ast::{BinaryOperator, Expr, Field, Intrinsic, Scope, UnaryOperator};
-use crate::syntax::error::{Mistake, quote};
+use crate::ast::{BinaryOperator, Expr, Field, Intrinsic, Scope, UnaryOperator};
+use crate::error::{Mistake, quote};
 use crate::value::Value;
 
 /// The type of an expression, as far as it is known without a span.
