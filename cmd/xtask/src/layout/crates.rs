@@ -5,7 +5,8 @@
 //! - Dev-dependencies are crates of lower levels or the same level, so that a test can use two crates
 //!   of one level together.
 //! - No crate of `pkg` uses one of `cmd`.
-//! - The crates that count spans, and their tests, build without an HTTP client, object storage or Parquet.
+//! - The core, which is `pkg` without `app` and `addons`, uses no add-on, apart from a list of exceptions.
+//! - The crates that count spans, and their tests, build without an add-on, an HTTP client, object storage or Parquet.
 //! - Every crate uses the lints of the workspace, except the one with `unsafe` code.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -94,6 +95,25 @@ const WORKSPACE_HACK: &str = "integration/workspace-hack";
 /// The only crate that may have `unsafe` code, which the lints of the workspace forbid.
 const UNSAFE_CRATE: &str = "pkg/addons/kafka/kafka-ffi";
 
+/// The directory of the add-ons. They use the core, and `pkg/app` connects both.
+const ADDONS: &str = "pkg/addons/";
+
+/// The crates of the core that use an add-on, each with the add-on's directory in [`ADDONS`].
+///
+/// Do not add to this list. An entry that is no longer needed is a violation, so the list only shrinks.
+pub(super) const ADDON_EXCEPTIONS: [(&str, &str); 10] = [
+    ("pkg/cluster/node", "kafka/streams"),
+    ("pkg/cluster/node", "recent-spans/query-api"),
+    ("pkg/cluster/node", "recent-spans/span-store"),
+    ("pkg/metrics/generator", "kafka/streams"),
+    ("pkg/metrics/generator", "recent-spans/span-store"),
+    ("pkg/metrics/generator", "recent-spans/traceql"),
+    ("pkg/tenants/deletion", "recent-spans/block-storage"),
+    ("pkg/web/diagnostics", "problems/verdict"),
+    ("pkg/web/http-api", "recent-spans/query-api"),
+    ("pkg/web/http-api", "recent-spans/traceql"),
+];
+
 /// The crates that count spans.
 const COUNTING_CRATES: [&str; 2] = ["pkg/metrics/registry", "pkg/metrics/processors"];
 
@@ -135,6 +155,16 @@ impl Dependency {
     fn is_dev(&self) -> bool {
         self.kind.as_deref() == Some("dev")
     }
+
+    fn is_io_library(&self) -> bool {
+        IO_LIBRARIES.contains(&self.name.as_str())
+    }
+
+    /// Returns its directory in [`ADDONS`], if it is an add-on.
+    fn addon(&self, root: &Path) -> Option<String> {
+        let directory = relative(root, self.path.as_ref()?);
+        directory.strip_prefix(ADDONS).map(str::to_owned)
+    }
 }
 
 /// Checks the crates of the workspace at `root`.
@@ -157,12 +187,22 @@ pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
             report("levels", problem);
             continue;
         };
-        if COUNTING_CRATES.contains(&directory)
-            && let Some(chain) = chain_to_io_library(&metadata, package)
-        {
-            let problem =
-                format!("must build without HTTP, object storage and Parquet, but needs {chain}");
-            report("counting", problem);
+        if COUNTING_CRATES.contains(&directory) {
+            if let Some(chain) = shortest_chain(&metadata, package, Dependency::is_io_library) {
+                let problem = format!(
+                    "must build without HTTP, object storage and Parquet, but needs {chain}"
+                );
+                report("counting", problem);
+            }
+            if let Some(chain) = shortest_chain(&metadata, package, |it| it.addon(root).is_some()) {
+                report(
+                    "counting",
+                    format!("must build without add-ons, but needs {chain}"),
+                );
+            }
+        }
+        for problem in check_addons(root, directory, package) {
+            report("add-ons", problem);
         }
         for dependency in &package.dependencies {
             if let Some(problem) = check_dependency(root, directory, level, dependency) {
@@ -173,13 +213,44 @@ pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
     Ok(violations)
 }
 
-/// Returns the shortest chain of dependencies from a crate to one of [`IO_LIBRARIES`].
-fn chain_to_io_library(metadata: &Metadata, start: &Package) -> Option<String> {
+/// Returns the add-ons that the crate `from` must not use, and the exceptions that it does not need.
+fn check_addons(root: &Path, from: &str, package: &Package) -> Vec<String> {
+    if !from.starts_with("pkg/") || from == "pkg/app" || from.starts_with(ADDONS) {
+        return Vec::new();
+    }
+    let dependencies = package.dependencies.iter();
+    let used: BTreeSet<_> = dependencies.filter_map(|it| it.addon(root)).collect();
+    let excepted: BTreeSet<_> = ADDON_EXCEPTIONS
+        .iter()
+        // The workspaces of this rule's tests have only a few crates.
+        .filter(|(user, addon)| *user == from && root.join(ADDONS).join(addon).exists())
+        .map(|(_, addon)| (*addon).to_owned())
+        .collect();
+    let forbidden = used.difference(&excepted).map(|addon| {
+        format!(
+            "{from} uses {ADDONS}{addon}: let the add-on use the core, and connect both in pkg/app"
+        )
+    });
+    let unneeded = excepted.difference(&used).map(|addon| {
+        format!(
+            "{from} does not use {ADDONS}{addon}: remove the exception from \
+             cmd/xtask/src/layout/crates.rs"
+        )
+    });
+    forbidden.chain(unneeded).collect()
+}
+
+/// Returns the shortest chain of dependencies from a crate to a forbidden one.
+fn shortest_chain(
+    metadata: &Metadata,
+    start: &Package,
+    is_forbidden: impl Fn(&Dependency) -> bool,
+) -> Option<String> {
     let direct = start.dependencies.iter();
     let mut queue: VecDeque<_> = direct.map(|it| (it, it.name.clone())).collect();
     let mut visited = BTreeSet::new();
     while let Some((dependency, chain)) = queue.pop_front() {
-        if IO_LIBRARIES.contains(&dependency.name.as_str()) {
+        if is_forbidden(dependency) {
             return Some(chain);
         }
         let mut packages = metadata.packages.iter();

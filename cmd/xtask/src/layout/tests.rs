@@ -3,6 +3,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
+use super::crates::ADDON_EXCEPTIONS;
 use super::{Violation, check};
 
 const WITH_LINTS: &str = "[lints]\nworkspace = true\n";
@@ -434,6 +435,85 @@ fn only_programs_use_the_libraries_in_cmd() {
         check(root.path()).unwrap(),
         [violation("pkg/app/Cargo.toml", "levels", problem)]
     );
+}
+
+/// Returns the problems with one rule in a workspace of empty crates.
+fn problems_with(rule: &str, crates: &[(&str, &str)]) -> Vec<String> {
+    let found = check(workspace(crates).path()).unwrap().into_iter();
+    found
+        .filter(|it| it.rule == rule)
+        .map(|it| it.problem)
+        .collect()
+}
+
+#[test]
+fn crates_that_count_spans_reach_no_addon() {
+    let uses = "verdict.path = '../../addons/problems/verdict'";
+    let in_tests = &*format!("[dev-dependencies]\n{uses}");
+    for (name, own, of_model, want) in [
+        ("none", "", "", None),
+        ("tests of a dependency", "", in_tests, None),
+        ("direct", uses, "", Some("verdict")),
+        ("own tests", in_tests, "", Some("verdict")),
+        ("indirect", "", uses, Some("model -> verdict")),
+    ] {
+        let own = format!("[dependencies]\nmodel.path = '../../base/model'\n{own}");
+        let of_model = format!("[dependencies]\n{of_model}");
+        let want = want.map(|chain| format!("must build without add-ons, but needs {chain}"));
+        for counting in ["pkg/metrics/registry", "pkg/metrics/processors"] {
+            let crates = [
+                (counting, &*own),
+                ("pkg/base/model", &of_model),
+                ("pkg/addons/problems/verdict", ""),
+            ];
+            assert_eq!(
+                problems_with("counting", &crates),
+                want.as_slice(),
+                "{name}"
+            );
+        }
+    }
+}
+
+#[test]
+fn core_uses_an_addon_only_by_an_exception_that_it_needs() {
+    let forbidden = Some(
+        "pkg/web/ui uses pkg/addons/problems/verdict: let the add-on use the core, and connect both in pkg/app",
+    );
+    let unneeded = Some(
+        "pkg/web/diagnostics does not use pkg/addons/problems/verdict: remove the exception from cmd/xtask/src/layout/crates.rs",
+    );
+    let (uses, in_tests) = (Some("dependencies"), Some("dev-dependencies"));
+    for (name, user, table, want) in [
+        ("core", "pkg/web/ui", uses, forbidden),
+        ("tests of the core", "pkg/web/ui", in_tests, forbidden),
+        ("exception", "pkg/web/diagnostics", uses, None),
+        ("unneeded exception", "pkg/web/diagnostics", None, unneeded),
+        ("other add-on", "pkg/addons/kafka/kafka", uses, None),
+        ("app", "pkg/app", uses, None),
+        ("program", "cmd/tool", uses, None),
+        ("integration tests", "integration", uses, None),
+    ] {
+        let addon = "pkg/addons/problems/verdict";
+        let to_root = "../".repeat(user.split('/').count());
+        let manifest = table.map(|table| format!("[{table}]\nverdict.path = '{to_root}{addon}'"));
+        let crates = [(user, manifest.as_deref().unwrap_or("")), (addon, "")];
+        assert_eq!(problems_with("add-ons", &crates), want.as_slice(), "{name}");
+    }
+}
+
+/// The rule skips an exception whose crate is missing, so one would outlive a renamed crate.
+#[test]
+fn exceptions_for_addons_name_crates_of_this_workspace() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    for (user, addon) in ADDON_EXCEPTIONS {
+        for directory in [user, &format!("pkg/addons/{addon}")] {
+            assert!(
+                root.join(directory).join("Cargo.toml").exists(),
+                "{directory}"
+            );
+        }
+    }
 }
 
 #[test]
