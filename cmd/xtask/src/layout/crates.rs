@@ -57,6 +57,7 @@ const LEVELS: [&[&str]; 13] = [
         "pkg/addons/recent-spans/traceql",
     ],
     &[
+        "pkg/metrics/credentials",
         "pkg/metrics/registry",
         "pkg/tenants/overrides",
         "pkg/metrics/relabel",

@@ -1,43 +1,28 @@
 //! An HTTP client for one destination: sends a request with credentials, and reloads these if the
 //! destination does not accept them.
 
-mod authentication;
 mod connection;
-mod environment;
-mod files;
 pub(crate) mod headers;
-mod proxy;
-mod redaction;
-mod resolver;
 pub mod response;
-mod tls;
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
+use credentials::http_client::Transport;
+use credentials::response_body::{MAX_RESPONSE_BYTES, read_capped};
+use credentials::{Authentication, Environment, Generation, SentSecrets, SetupError};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use http_body_util::BodyExt as _;
 use model::Clock;
-use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 
-use self::authentication::{Authentication, Generation};
-pub use self::authentication::{BearerToken, BearerTokenError, BearerTokens};
 use self::connection::{Connection, Connector};
-use self::environment::Environment;
-use self::redaction::SentSecrets;
 use self::response::Response;
 use self::response::otlp::{GRPC_MESSAGE, MAX_MESSAGE_BYTES};
 pub(crate) use self::response::{Attempt, FailureCause};
 use crate::config::EndpointConfig;
 use crate::encode::otlp::framing::without_compression;
-use crate::error::StartError;
-use crate::protocol::{Protocol, Transport};
-
-/// The most bytes of a response that are read. With more, the connection is closed.
-///
-/// Destinations respond with a line or two.
-const MAX_RESPONSE_BYTES: usize = 64 << 10;
+use crate::protocol::Protocol;
 
 /// The time for the body of a response once its status is known, so that a destination that sends it
 /// byte by byte does not hold up the queue.
@@ -60,7 +45,7 @@ impl Client {
     /// # Errors
     ///
     /// A setting or file that cannot be used.
-    pub(crate) fn new(config: &EndpointConfig, clock: Clock) -> Result<Self, StartError> {
+    pub(crate) fn new(config: &EndpointConfig, clock: Clock) -> Result<Self, SetupError> {
         Self::within(&Environment::of_process(), config, clock)
     }
 
@@ -74,10 +59,10 @@ impl Client {
         environment: &Environment,
         config: &EndpointConfig,
         clock: Clock,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, SetupError> {
         let mut url = connection::endpoint_url(config)?;
         if config.sigv4.is_some() {
-            authentication::normalize_path(&mut url);
+            credentials::normalize_path(&mut url);
         }
         Ok(Self {
             connector: Connector::new(config, environment)?,
@@ -212,21 +197,6 @@ impl Client {
     }
 }
 
-/// Reads the body of a response into `body`, up to [`MAX_RESPONSE_BYTES`].
-///
-/// # Errors
-///
-/// The connection ended before the body did.
-async fn read_capped(response: &mut reqwest::Response, body: &mut Vec<u8>) -> reqwest::Result<()> {
-    while body.len() < MAX_RESPONSE_BYTES
-        && let Some(chunk) = response.chunk().await?
-    {
-        let room = MAX_RESPONSE_BYTES - body.len();
-        body.extend_from_slice(chunk.get(..room).unwrap_or(&chunk));
-    }
-    Ok(())
-}
-
 /// Reads the body of a response into `body`, up to [`MAX_RESPONSE_BYTES`], and adds its trailers to
 /// `headers`.
 ///
@@ -249,24 +219,6 @@ async fn read_with_trailers(
         }
     }
     Ok(())
-}
-
-fn basic_credentials(user: &str, password: &str) -> String {
-    use base64::Engine as _;
-    let pair = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
-    format!("Basic {pair}")
-}
-
-/// Decodes the percent encoding of a URL's user name or password, or of a gRPC error.
-pub(crate) fn decoded(text: &str) -> String {
-    percent_decode_str(text).decode_utf8_lossy().into_owned()
-}
-
-/// Returns the value of a header that is never logged; `None` if the text is not allowed in one.
-fn secret_header(text: String) -> Option<HeaderValue> {
-    let mut value = HeaderValue::try_from(text).ok()?;
-    value.set_sensitive(true);
-    Some(value)
 }
 
 #[cfg(test)]

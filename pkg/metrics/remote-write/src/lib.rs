@@ -9,7 +9,7 @@
 //! | `spool` | keeps samples in a write-ahead log on disk, until every destination has them | `TenantSpool`, `SpoolAppend`, `Tailer` |
 //! | `sender` | reads them back for each destination, sends and retries | `Queue`, `Run`, `Destination` |
 //! | `encode` | makes requests of them in 1.0, 2.0 or OTLP, with relabelling | `RowEncoder`, `Request` |
-//! | `client` | makes one HTTP request with credentials, and interprets the response | `Client`, [`response::Attempt`] |
+//! | `client` | makes one HTTP request with [`credentials`], and interprets the response | `Client`, [`response::Attempt`] |
 //!
 //! `protocol` has one implementation of `Codec` for each protocol, through which `sender` and `client` use it.
 //!
@@ -32,7 +32,6 @@ mod sender;
 mod spool;
 
 pub use client::response::{self, ValidSamples, WrittenCounts};
-pub use client::{BearerToken, BearerTokenError, BearerTokens};
 pub use config::{EndpointConfig, ProtobufMessage, RemoteWriteConfig, TenantDestinations};
 pub use encode::relabel_watch::{EqualSeries, RuleEffects};
 pub use error::StartError;

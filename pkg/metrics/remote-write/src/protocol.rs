@@ -7,6 +7,8 @@ mod remote_write;
 
 use std::sync::Arc;
 
+use credentials::http_client::Transport;
+
 use self::otlp::Otlp;
 use self::remote_write::RemoteWrite;
 use crate::client::response::{Attempt, Response};
@@ -75,15 +77,6 @@ pub(crate) trait Codec: Sync {
         whole: &Request,
         is_listed: &dyn Fn(u64) -> bool,
     ) -> Option<[Option<Request>; 2]>;
-}
-
-/// How requests and responses travel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Transport {
-    /// HTTP in any version.
-    Http,
-    /// HTTP/2, with the status in trailers.
-    Grpc,
 }
 
 /// The settings of a destination and the state of a queue that encoders can use.

@@ -90,10 +90,7 @@ impl RemoteWrite {
         for (index, endpoint) in config.endpoints.iter().enumerate() {
             destinations
                 .get(endpoint, &endpoint.name)
-                .map_err(|source| StartError::Endpoint {
-                    index,
-                    source: Box::new(source),
-                })?;
+                .map_err(|source| StartError::Endpoint { index, source })?;
         }
         let path = config.spool.directory.clone();
         let (spool, recovered) =

@@ -7,11 +7,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use credentials::{BearerTokenError, BearerTokens, SetupError};
 use distributor::config::receivers::kafka::{
     KafkaConfig, KafkaSaslConfig, KafkaTlsConfig, SaslMechanism,
 };
 use model::Clock;
-use remote_write::{BearerTokenError, BearerTokens, StartError};
 use settings::Secret;
 
 /// The time after which a token without a known lifetime is replaced.
@@ -146,7 +146,7 @@ impl Login {
     }
 }
 
-fn token_issuer(sasl: &KafkaSaslConfig) -> Option<Result<BearerTokens, StartError>> {
+fn token_issuer(sasl: &KafkaSaslConfig) -> Option<Result<BearerTokens, SetupError>> {
     match sasl.mechanism {
         SaslMechanism::OAuthBearer => sasl.oauth2.as_ref().map(BearerTokens::oauth2),
         SaslMechanism::AwsMskIam => Some(BearerTokens::amazon_msk(

@@ -6,21 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use credentials::headers::{basic_credentials, decoded, secret_header};
+use credentials::{Environment, Files, SetupError, http_client, secret_or_file};
 use http::{HeaderMap, header};
 use parking_lot::Mutex;
-use reqwest::redirect;
 use settings::Secret;
 use telemetry::LogThrottle;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::environment::Environment;
-use super::files::Files;
-use super::resolver::GuardedResolver;
-use super::{basic_credentials, decoded, headers, proxy, secret_header, tls};
+use super::headers;
 use crate::config::EndpointConfig;
-use crate::error::StartError;
-use crate::protocol::{Protocol, Transport};
+use crate::protocol::Protocol;
 
 /// How often files are checked for changes while requests are sent.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,49 +62,12 @@ impl Connection {
     pub(crate) fn open(
         config: &EndpointConfig,
         environment: &Environment,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, SetupError> {
         let mut files = Files::default();
         // This comes first, so that a missing file fails before the expensive TLS setup.
         let headers = endpoint_headers(config, &mut files)?;
-        let url = endpoint_url(config)?;
-        let proxy = proxy::url_for(&url, config, environment)?;
-        let is_https = [Some(&url), proxy.as_ref()]
-            .into_iter()
-            .flatten()
-            .any(|url| url.scheme() == "https");
-        // reqwest would read the environment variables for proxies itself.
-        let mut builder = reqwest::Client::builder().no_proxy();
-        if Protocol::of(config.protocol).codec().transport() == Transport::Grpc {
-            if proxy.is_some() && url.scheme() == "http" {
-                return Err(StartError::invalid(
-                    "proxy_from_environment",
-                    "gRPC passes a proxy only with TLS; use an https url, or add its host to NO_PROXY",
-                ));
-            }
-            builder = builder.http2_prior_knowledge();
-        }
-        if let Some(proxy) = proxy {
-            builder = builder.proxy(proxy::through(proxy, &url, config)?);
-        }
-        if let Some(allowed) = config.author.allowed_addresses() {
-            builder = builder.dns_resolver(GuardedResolver(Arc::clone(allowed)));
-        }
-        let tls = tls::client_config(
-            &config.tls_config,
-            is_https,
-            config.enable_http2,
-            &mut files,
-        )?;
-        let http = builder
-            .timeout(config.remote_timeout)
-            // A redirect could lead to an address that is not allowed, or turn the POST into a GET.
-            .redirect(redirect::Policy::none())
-            // The queue retries, with a back-off, and counts its retries.
-            .retry(reqwest::retry::never())
-            .pool_max_idle_per_host(config.queue_config.max_shards)
-            .tls_backend_preconfigured(tls)
-            .build()
-            .map_err(|source| StartError::Client { source })?;
+        let transport = Protocol::of(config.protocol).codec().transport();
+        let http = http_client::build(config, transport, environment, &mut files)?;
         Ok(Self {
             http,
             headers,
@@ -125,7 +85,7 @@ impl Connector {
     pub(crate) fn new(
         config: &EndpointConfig,
         environment: &Environment,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, SetupError> {
         let connection = Connection::open(config, environment)?;
         Ok(Self {
             target: Arc::new(Target {
@@ -213,18 +173,13 @@ impl Connector {
     }
 }
 
-/// Returns an endpoint's URL without user name and password. They are sent as a header, and must
-/// not appear in the text of an error.
+/// Returns the URL of an endpoint's requests: without credentials, and with the path of its protocol.
 ///
 /// # Errors
 ///
 /// A URL that cannot be used.
-pub(crate) fn endpoint_url(config: &EndpointConfig) -> Result<reqwest::Url, StartError> {
-    let mut url = config
-        .parsed_url()
-        .map_err(|problem| StartError::invalid("url", problem))?;
-    let _ = url.set_username("");
-    let _ = url.set_password(None);
+pub(crate) fn endpoint_url(config: &EndpointConfig) -> Result<reqwest::Url, SetupError> {
+    let mut url = http_client::url_without_credentials(config)?;
     if let Some(path) = Protocol::of(config.protocol).codec().path(url.path()) {
         url.set_path(path);
     }
@@ -236,14 +191,14 @@ pub(crate) fn endpoint_url(config: &EndpointConfig) -> Result<reqwest::Url, Star
 /// # Errors
 ///
 /// A file with a secret that cannot be read, or a header that cannot be sent.
-fn endpoint_headers(config: &EndpointConfig, files: &mut Files) -> Result<HeaderMap, StartError> {
+fn endpoint_headers(config: &EndpointConfig, files: &mut Files) -> Result<HeaderMap, SetupError> {
     let mut base = headers::common();
     let rejected = headers::overlay(&mut base, &config.headers);
     if let Some((name, problem)) = rejected.into_iter().next() {
-        return Err(StartError::invalid(format!("headers.{name}"), problem));
+        return Err(SetupError::invalid(format!("headers.{name}"), problem));
     }
     for (name, header) in &config.http_headers {
-        let invalid = |problem| StartError::invalid(format!("http_headers.{name}"), problem);
+        let invalid = |problem| SetupError::invalid(format!("http_headers.{name}"), problem);
         let mut values = header.values.clone();
         values.extend(
             header
@@ -261,13 +216,13 @@ fn endpoint_headers(config: &EndpointConfig, files: &mut Files) -> Result<Header
     }
     if let Some(value) = authorization(config, files)? {
         let problem = "has characters that are not allowed in a header";
-        let value = secret_header(value).ok_or(StartError::invalid("authorization", problem))?;
+        let value = secret_header(value).ok_or(SetupError::invalid("authorization", problem))?;
         base.insert(header::AUTHORIZATION, value);
     }
     Ok(base)
 }
 
-fn authorization(config: &EndpointConfig, files: &mut Files) -> Result<Option<String>, StartError> {
+fn authorization(config: &EndpointConfig, files: &mut Files) -> Result<Option<String>, SetupError> {
     let is_added_to_each_request = config.sigv4.is_some()
         || config.oauth2.is_some()
         || config.azuread.is_some()
@@ -292,22 +247,10 @@ fn authorization(config: &EndpointConfig, files: &mut Files) -> Result<Option<St
     }
     let url = config
         .parsed_url()
-        .map_err(|problem| StartError::invalid("url", problem))?;
+        .map_err(|problem| SetupError::invalid("url", problem))?;
     let (user, password) = (url.username(), url.password().unwrap_or_default());
     let given = !user.is_empty() || !password.is_empty();
     Ok(given.then(|| basic_credentials(&decoded(user), &decoded(password))))
-}
-
-/// Returns a secret of the settings, or the contents of the file that is named in its place.
-pub(crate) fn secret_or_file(
-    secret: &Secret,
-    file: &str,
-    files: &mut Files,
-) -> Result<String, StartError> {
-    if !secret.is_empty() || file.is_empty() {
-        return Ok(secret.expose().to_owned());
-    }
-    files.read_text(Path::new(file))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::protocol::Protocol;
 
 /// Returns the headers that all protocols have.
 pub(crate) fn common() -> HeaderMap {
-    let agent = HeaderValue::from_static(concat!("spanmill/", env!("CARGO_PKG_VERSION")));
+    let agent = HeaderValue::from_static(credentials::headers::USER_AGENT);
     HeaderMap::from_iter([(header::USER_AGENT, agent)])
 }
 

@@ -7,6 +7,7 @@ mod written_counts;
 
 use std::time::Duration;
 
+use credentials::response_body::printable;
 use http::{HeaderMap, StatusCode, header};
 
 pub use self::rejection::ValidSamples;
@@ -15,9 +16,6 @@ pub use self::written_counts::WrittenCounts;
 use crate::encode::Version;
 use crate::metrics::DropReason;
 use crate::protocol::Protocol;
-
-/// The most characters of a response that are logged.
-const MAX_LOGGED_CHARACTERS: usize = 1024;
 
 /// A response of a destination.
 #[derive(Clone, Copy, Debug)]
@@ -195,28 +193,5 @@ impl Attempt {
                 valid_samples: rejection::valid_samples(status, reason, text),
             },
         }
-    }
-}
-
-/// Returns the beginning of a response on one line, without control characters.
-pub(crate) fn printable(response: &str) -> String {
-    response
-        .trim()
-        .chars()
-        .take(MAX_LOGGED_CHARACTERS)
-        .map(|c| if c.is_control() { ' ' } else { c })
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn responses_are_logged_on_one_short_line() {
-        let response = format!("  bad\nlabel \u{1b}[31m{}", "x".repeat(2000));
-        let shown = printable(&response);
-        assert!(shown.starts_with("bad label  [31mxxx"), "{shown}");
-        assert_eq!(shown.chars().count(), MAX_LOGGED_CHARACTERS);
     }
 }

@@ -2,6 +2,9 @@ use serde_json::json;
 
 use super::*;
 
+mod authentication;
+mod proxy;
+
 fn config(document: serde_json::Value) -> EndpointConfig {
     serde_json::from_value(document).unwrap()
 }
@@ -28,7 +31,7 @@ async fn unreachable_destination_is_a_failure_whose_text_has_no_url() {
     assert!(!problem.contains("canary"), "{problem}");
 }
 
-pub(super) mod tls {
+mod tls {
     use std::sync::Arc;
 
     use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa};
@@ -40,7 +43,7 @@ pub(super) mod tls {
 
     /// Serves one TLS connection with a certificate for `sink.example`, and responds to its first
     /// request with 204. Returns the port and the authority.
-    pub(in crate::client) async fn server() -> (u16, String) {
+    pub(super) async fn server() -> (u16, String) {
         server_with(params()).await
     }
 

@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
-use super::{Codec, EncoderSettings, Protocol, Transport};
+use credentials::http_client::Transport;
+
+use super::{Codec, EncoderSettings, Protocol};
 use crate::client::response::{self, Attempt, Response};
 use crate::encode::otlp::parts;
 use crate::encode::otlp::writer::OtlpWriter;

@@ -2,7 +2,9 @@
 //!
 //! Source: <https://prometheus.io/docs/specs/prw/remote_write_spec_2_0/>.
 
-use super::{Codec, EncoderSettings, Transport};
+use credentials::http_client::Transport;
+
+use super::{Codec, EncoderSettings};
 use crate::client::response::{Attempt, Response};
 use crate::encode::parts::{self, SplitBy};
 use crate::encode::writer::RequestWriter;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use credentials::http_client::Transport;
 use model::TenantId;
 
 use super::RemoteWrite;
 use crate::client::Client;
 use crate::config::EndpointConfig;
 use crate::encode::relabel_watch::RuleEffects;
-use crate::protocol::{Protocol, Transport};
+use crate::protocol::Protocol;
 use crate::sender::last_error::LastError;
 use crate::sender::queue::Queue;
 

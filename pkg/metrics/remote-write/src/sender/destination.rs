@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use credentials::SetupError;
 use http::HeaderMap;
 use model::{Clock, ClockState, TenantId};
 use parking_lot::Mutex;
@@ -25,7 +26,6 @@ use super::last_error::LastError;
 use super::request_size::RequestSize;
 use crate::client::{Client, headers};
 use crate::config::{EndpointConfig, OtlpNames};
-use crate::error::StartError;
 use crate::metrics::{DestinationMetrics, RemoteWriteMetrics};
 use crate::protocol::Protocol;
 
@@ -95,13 +95,13 @@ impl Destination {
         name: &str,
         clock: Clock,
         metrics: &RemoteWriteMetrics,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, SetupError> {
         if let Some((key, problem)) = config.validate().into_iter().next() {
-            return Err(StartError::Invalid { key, problem });
+            return Err(SetupError::Invalid { key, problem });
         }
         let relabeller =
             Relabeller::new(&config.write_relabel_configs).map_err(|(place, problem)| {
-                StartError::invalid(format!("write_relabel_configs[{place}]"), problem)
+                SetupError::invalid(format!("write_relabel_configs[{place}]"), problem)
             })?;
         Ok(Self {
             client: Client::new(config, clock.clone())?,
@@ -246,7 +246,7 @@ impl Destinations {
         &self,
         config: &EndpointConfig,
         name: &str,
-    ) -> Result<Arc<Destination>, StartError> {
+    ) -> Result<Arc<Destination>, SetupError> {
         let key = (name.to_owned(), config.url.expose().to_owned());
         let mut known = self.known.lock();
         let alike = known.entry(key).or_default();
@@ -299,7 +299,7 @@ impl Destinations {
 /// # Errors
 ///
 /// The error with which a start would fail.
-pub fn check_endpoint(endpoint: &EndpointConfig) -> Result<(), StartError> {
+pub fn check_endpoint(endpoint: &EndpointConfig) -> Result<(), SetupError> {
     let metrics = RemoteWriteMetrics::register(&mut telemetry::new_metrics_registry());
     Destination::new(endpoint, &endpoint.name, Clock::system(), &metrics).map(drop)
 }

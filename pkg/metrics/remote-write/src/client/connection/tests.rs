@@ -10,7 +10,7 @@ use super::*;
 use crate::client::{Attempt, Client, FailureCause};
 use crate::protocol::Protocol;
 
-fn headers_of(document: serde_json::Value) -> Result<HeaderMap, StartError> {
+fn headers_of(document: serde_json::Value) -> Result<HeaderMap, SetupError> {
     let config = serde_json::from_value(document).unwrap();
     endpoint_headers(&config, &mut Files::default())
 }

@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use credentials::headers::decoded;
+use credentials::response_body::printable;
 use http::{HeaderMap, StatusCode, header};
 use prost::Message as _;
 use proto::otlp::metrics::ExportMetricsServiceResponse;
 use proto::rpc::{RetryInfo, Status};
 
-use crate::client::decoded;
 use crate::client::response::rejection::{self, ValidSamples};
 use crate::client::response::retry::MAX_RETRY_AFTER;
-use crate::client::response::{Attempt, FailureCause, Response, printable};
+use crate::client::response::{Attempt, FailureCause, Response};
 use crate::encode::Version;
 use crate::encode::otlp::framing;
 use crate::metrics::DropReason;

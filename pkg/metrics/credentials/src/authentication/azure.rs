@@ -14,9 +14,9 @@ use tenant_config::remote_write::cloud::{AzureAdConfig, AzureCloud};
 
 use super::error::CredentialsError;
 use super::token::{self, AccessToken, issuer, metadata_service};
-use crate::client::environment::Environment;
-use crate::client::files::Files;
-use crate::error::StartError;
+use crate::environment::Environment;
+use crate::error::SetupError;
+use crate::files::Files;
 
 /// The file where Azure Kubernetes Service mounts the token of a service account.
 const TOKEN_FILE: &str = "/var/run/secrets/azure/tokens/azure-identity-token";
@@ -62,7 +62,7 @@ impl AzureIdentity {
         config: &AzureAdConfig,
         environment: &Environment,
         clock: Clock,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, SetupError> {
         // The double slash is intended: a scope is the resource, which ends with a slash, and
         // `/.default`.
         let (authority, scope) = match config.cloud {
@@ -84,7 +84,7 @@ impl AzureIdentity {
             let authority = authority.trim_end_matches('/');
             let url = format!("{authority}/{directory}/oauth2/v2.0/token");
             let url = url.parse().map_err(|error| {
-                StartError::invalid(
+                SetupError::invalid(
                     "azuread",
                     format!("AZURE_AUTHORITY_HOST is not a URL: {error}"),
                 )

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use object_store::aws::AwsCredential;
 use tenant_config::remote_write::cloud::SigV4Config;
 
-use crate::client::authentication::error::CredentialsError;
-use crate::client::environment::Environment;
+use crate::authentication::error::CredentialsError;
+use crate::environment::Environment;
 
 /// A profile, and the files that may define it.
 #[derive(Debug)]

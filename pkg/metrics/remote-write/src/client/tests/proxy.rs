@@ -1,6 +1,9 @@
+//! Requests through proxies, and to addresses that the author of an endpoint may not reach.
+
 use std::sync::Arc;
 
 use bytes::Bytes;
+use http::HeaderMap;
 use lifecycle::TaskGroup;
 use model::Clock;
 use parking_lot::Mutex;
@@ -9,15 +12,10 @@ use tenant_config::AllowedAddresses;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::*;
-use crate::client::tests::tls;
+use super::{config, tls};
 use crate::client::{Attempt, Client};
-use crate::config::Author;
+use crate::config::{Author, EndpointConfig};
 use crate::protocol::Protocol;
-
-fn config(document: Value) -> EndpointConfig {
-    serde_json::from_value(document).unwrap()
-}
 
 /// The headers of requests as they were received.
 #[derive(Clone, Default)]
@@ -184,87 +182,6 @@ async fn error_of_a_proxy_has_no_secret_in_its_text() {
         "{problem}"
     );
     assert!(!problem.contains("canary"), "{problem}");
-}
-
-#[test]
-fn proxy_is_read_from_the_environment_if_that_is_configured() {
-    let environment = Environment::from([
-        ("HTTP_PROXY", "http://upper:1"),
-        ("http_proxy", "http://lower:1"),
-        ("https_proxy", "secure:2"),
-        ("NO_PROXY", "direct.example,10.0.0.0/8"),
-    ]);
-    for (url, settings, want) in [
-        ("http://a/", json!({}), None),
-        (
-            "http://a/",
-            json!({"proxy_from_environment": true}),
-            Some("http://upper:1/"),
-        ),
-        (
-            "https://a/",
-            json!({"proxy_from_environment": true}),
-            Some("http://secure:2/"),
-        ),
-        (
-            "https://direct.example/",
-            json!({"proxy_from_environment": true}),
-            None,
-        ),
-        (
-            "http://localhost:9009/",
-            json!({"proxy_from_environment": true}),
-            None,
-        ),
-        (
-            "https://127.0.0.2/",
-            json!({"proxy_from_environment": true}),
-            None,
-        ),
-        (
-            "http://[::1]/",
-            json!({"proxy_url": "http://p", "no_proxy": "a"}),
-            None,
-        ),
-        (
-            "http://localhost/",
-            json!({"proxy_url": "http://p"}),
-            Some("http://p/"),
-        ),
-        (
-            "http://10.1.1.1/",
-            json!({"proxy_from_environment": true}),
-            None,
-        ),
-        (
-            "https://a/",
-            json!({"proxy_url": "https://p"}),
-            Some("https://p/"),
-        ),
-        (
-            "http://direct.example/",
-            json!({"proxy_url": "http://p"}),
-            Some("http://p/"),
-        ),
-        (
-            "http://b.a/",
-            json!({"proxy_url": "http://p", "no_proxy": "a"}),
-            None,
-        ),
-    ] {
-        let mut document = settings.clone();
-        document["url"] = json!(url);
-        let proxy = url_for(&url.parse().unwrap(), &config(document), &environment).unwrap();
-        assert_eq!(proxy.as_ref().map(Url::as_str), want, "{url} {settings}");
-    }
-    let unusable = Environment::from([("HTTP_PROXY", "socks5://p")]);
-    let config = config(json!({"url": "http://a", "proxy_from_environment": true}));
-    let error = url_for(&"http://a".parse().unwrap(), &config, &unusable).unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .starts_with("proxy_from_environment: HTTP_PROXY has the scheme")
-    );
 }
 
 /// Asserts that nothing has connected to a listener.

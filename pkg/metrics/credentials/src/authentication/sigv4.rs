@@ -17,6 +17,7 @@ use object_store::client::{HttpClient, HttpConnector, HttpRequest, HttpRequestBo
 use object_store::{ClientOptions, RetryConfig};
 use reqwest::Url;
 use ring_crypto::digest::{SHA256, digest};
+use tenant_config::remote_write::EndpointConfig;
 use tenant_config::remote_write::cloud::SigV4Config;
 use tenant_config::remote_write::tenant_header::ORG_ID;
 
@@ -24,10 +25,9 @@ use self::profile::Profile;
 use super::cache::{Cache, Expiring, Generation};
 use super::error::CredentialsError;
 use super::token::{self, issuer, metadata_service};
-use crate::client::connection::Connection;
-use crate::client::environment::Environment;
-use crate::config::EndpointConfig;
-use crate::error::StartError;
+use crate::environment::Environment;
+use crate::error::SetupError;
+use crate::http_client;
 
 /// The name of Amazon Managed Service for Prometheus in signatures.
 const SERVICE: &str = "aps";
@@ -120,7 +120,7 @@ impl Signer {
     /// # Errors
     ///
     /// A setting or file that cannot be used.
-    pub(super) fn new(config: &SigV4Config, environment: &Environment) -> Result<Self, StartError> {
+    pub(super) fn new(config: &SigV4Config, environment: &Environment) -> Result<Self, SetupError> {
         let profile = Profile::select(config, environment);
         let region = Some(config.region.as_str()).filter(|region| !region.is_empty());
         let region = region.or(environment.get("AWS_REGION"));
@@ -130,7 +130,7 @@ impl Signer {
             None => profile.region(),
         };
         let region = region.ok_or_else(|| {
-            StartError::invalid(
+            SetupError::invalid(
                 "sigv4.region",
                 "is required, because neither AWS_REGION nor the profile has it",
             )
@@ -145,7 +145,7 @@ impl Signer {
         } else if !config.profile.is_empty() {
             profile
                 .keys()
-                .map_err(|error| StartError::invalid("sigv4.profile", error.to_string()))?;
+                .map_err(|error| SetupError::invalid("sigv4.profile", error.to_string()))?;
             Source::Profile(profile)
         } else if !is_set("AWS_ACCESS_KEY_ID")
             && !is_set("AWS_WEB_IDENTITY_TOKEN_FILE")
@@ -232,7 +232,7 @@ impl Role {
         config: &SigV4Config,
         region: &str,
         environment: &Environment,
-    ) -> Result<Option<Self>, StartError> {
+    ) -> Result<Option<Self>, SetupError> {
         if config.role_arn.is_empty() {
             return Ok(None);
         }
@@ -249,7 +249,7 @@ impl Role {
             None => format!("https://{service}.{region}.{domain}/"),
         };
         let url = url.parse().map_err(|error| {
-            StartError::invalid(
+            SetupError::invalid(
                 "sigv4.region",
                 format!("does not give a valid STS endpoint for role_arn: {error}"),
             )
@@ -321,7 +321,7 @@ impl Role {
 
 /// Normalizes a URL's path as Prometheus does: without empty segments and without a slash at the
 /// end. AWS would compute another signature otherwise.
-pub(in crate::client) fn normalize_path(url: &mut Url) {
+pub fn normalize_path(url: &mut Url) {
     let segments = url.path().split('/').filter(|segment| !segment.is_empty());
     let path = segments.fold(String::new(), |path, segment| path + "/" + segment);
     url.set_path(&path);
@@ -375,7 +375,7 @@ fn element(xml: &str, name: &str) -> Option<String> {
 fn host_provider(
     region: &str,
     environment: &Environment,
-) -> Result<AwsCredentialProvider, StartError> {
+) -> Result<AwsCredentialProvider, SetupError> {
     let endpoint = match environment.get("AWS_WEB_IDENTITY_TOKEN_FILE") {
         Some(_) => issuer("https://sts.amazonaws.com"),
         None => metadata_service("http://169.254.169.254"),
@@ -398,7 +398,7 @@ fn host_provider(
         }
     }
     let store = builder.build().map_err(|error| {
-        StartError::invalid("sigv4", telemetry::error_chain(&error).to_string())
+        SetupError::invalid("sigv4", telemetry::error_chain(&error).to_string())
     })?;
     Ok(Arc::clone(store.credentials()))
 }
@@ -413,11 +413,11 @@ struct CredentialsConnector {
 
 impl HttpConnector for CredentialsConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        let connection = Connection::open(&self.endpoint, &self.environment);
-        let connection = connection.map_err(|error| object_store::Error::Generic {
+        let client = http_client::for_issuer(&self.endpoint, &self.environment);
+        let client = client.map_err(|error| object_store::Error::Generic {
             store: "credentials",
             source: Box::new(error),
         })?;
-        Ok(HttpClient::new(connection.http))
+        Ok(HttpClient::new(client))
     }
 }

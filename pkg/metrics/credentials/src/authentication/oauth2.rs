@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use settings::Secret;
 use tenant_config::remote_write::oauth2::OAuth2Config;
+use tenant_config::remote_write::{Author, EndpointConfig};
 
 use super::error::CredentialsError;
 use super::token::{self, AccessToken};
-use crate::client::connection::{Connection, endpoint_url, secret_or_file};
-use crate::client::environment::Environment;
-use crate::client::files::Files;
-use crate::client::{basic_credentials, secret_header};
-use crate::config::{Author, EndpointConfig};
-use crate::error::StartError;
+use crate::environment::Environment;
+use crate::error::SetupError;
+use crate::files::{Files, secret_or_file};
+use crate::headers::{basic_credentials, secret_header};
+use crate::http_client::{self, url_without_credentials};
 
 /// Fetches tokens as a client that is registered at a token endpoint.
 #[derive(Debug)]
@@ -40,9 +40,9 @@ impl ClientCredentials {
         config: &OAuth2Config,
         author: &Author,
         environment: &Environment,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, SetupError> {
         let endpoint = config.token_endpoint(author);
-        Connection::open(&endpoint, environment)?;
+        http_client::for_issuer(&endpoint, environment)?;
         let mut parameters = config.endpoint_params.clone();
         let mut add = |name: &str, value: String| {
             parameters
@@ -66,7 +66,7 @@ impl ClientCredentials {
         Ok(client)
     }
 
-    fn secret(&self) -> Result<String, StartError> {
+    fn secret(&self) -> Result<String, SetupError> {
         secret_or_file(&self.secret, &self.secret_file, &mut Files::default())
     }
 
@@ -116,7 +116,7 @@ impl ClientCredentials {
             let basic = basic_credentials(&encode(&self.id), &encode(secret));
             authorization = Some(secret_header(basic).ok_or(CredentialsError::Malformed)?);
         }
-        let url = endpoint_url(&self.endpoint)?;
+        let url = url_without_credentials(&self.endpoint)?;
         token::post(client, url, authorization, &form).await
     }
 }

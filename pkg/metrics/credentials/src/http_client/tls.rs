@@ -4,26 +4,26 @@ use std::path::Path;
 
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use tenant_config::remote_write::tls::{TlsClientConfig, TlsVersion};
 use tls::{
     ClientError, ClientSettings, HTTP_1, HTTP_2, PemError, PemFile, ServerCertificateVerifier,
     Trust,
 };
 
-use super::files::Files;
-use crate::config::{TlsClientConfig, TlsVersion};
-use crate::error::StartError;
+use crate::error::SetupError;
+use crate::files::Files;
 
 /// Makes the TLS settings of a client. Without `https`, no certificate authority is loaded.
 ///
 /// # Errors
 ///
 /// A file that cannot be read, or has no usable certificate or key.
-pub(crate) fn client_config(
+pub(super) fn client_config(
     config: &TlsClientConfig,
     https: bool,
     http2: bool,
     files: &mut Files,
-) -> Result<ClientConfig, StartError> {
+) -> Result<ClientConfig, SetupError> {
     let versions: Vec<_> = [
         (TlsVersion::Tls13, &rustls::version::TLS13),
         (TlsVersion::Tls12, &rustls::version::TLS12),
@@ -49,22 +49,22 @@ pub(crate) fn client_config(
     };
     settings.build().map_err(|error| match error {
         ClientError::Pem(error) => invalid_pem(error),
-        ClientError::Unusable(source) => StartError::Tls { source },
+        ClientError::Unusable(source) => SetupError::Tls { source },
     })
 }
 
 fn verifier(
     config: &TlsClientConfig,
     files: &mut Files,
-) -> Result<ServerCertificateVerifier, StartError> {
+) -> Result<ServerCertificateVerifier, SetupError> {
     let trusted = match given("tls_config.ca", &config.ca, &config.ca_file, files)? {
         None => tls::system_certificates(),
         Some(authorities) => authorities.certificates().map_err(invalid_pem)?,
     };
-    let mut verifier = ServerCertificateVerifier::new(trusted).ok_or(StartError::NoAuthorities)?;
+    let mut verifier = ServerCertificateVerifier::new(trusted).ok_or(SetupError::NoAuthorities)?;
     if !config.server_name.is_empty() {
         let name = ServerName::try_from(config.server_name.clone())
-            .map_err(|_| StartError::invalid("tls_config.server_name", "is not a host name"))?;
+            .map_err(|_| SetupError::invalid("tls_config.server_name", "is not a host name"))?;
         verifier.expect_name(name);
     }
     Ok(verifier)
@@ -77,7 +77,7 @@ fn given(
     inline: &str,
     file: &str,
     files: &mut Files,
-) -> Result<Option<PemFile>, StartError> {
+) -> Result<Option<PemFile>, SetupError> {
     let (path, text) = match (inline, file) {
         ("", "") => return Ok(None),
         ("", file) => (file, files.read(Path::new(file))?),
@@ -86,10 +86,10 @@ fn given(
     Ok(Some(PemFile::new(key, path.into(), text)))
 }
 
-fn invalid_pem(error: PemError) -> StartError {
+fn invalid_pem(error: PemError) -> SetupError {
     match error {
-        PemError::Unreadable { path, source, .. } => StartError::File { path, source },
-        PemError::NotPem { path, cause, .. } => StartError::Pem {
+        PemError::Unreadable { path, source, .. } => SetupError::File { path, source },
+        PemError::NotPem { path, cause, .. } => SetupError::Pem {
             path,
             source: cause,
         },

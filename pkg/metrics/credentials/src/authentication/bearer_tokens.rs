@@ -1,8 +1,9 @@
-//! Bearer tokens for logins outside of HTTP, such as Kafka's, from the credentials of remote write.
+//! Bearer tokens for logins outside of HTTP, such as Kafka's.
 
 use std::time::{Duration, SystemTime};
 
 use settings::Secret;
+use tenant_config::remote_write::Author;
 use tenant_config::remote_write::cloud::SigV4Config;
 use tenant_config::remote_write::oauth2::OAuth2Config;
 
@@ -10,9 +11,8 @@ use super::cache::Expiring as _;
 use super::error::CredentialsError;
 use super::oauth2::ClientCredentials;
 use super::sigv4::Signer;
-use crate::client::environment::Environment;
-use crate::config::Author;
-use crate::error::StartError;
+use crate::environment::Environment;
+use crate::error::SetupError;
 
 /// A source of bearer tokens. It does not cache them.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl BearerTokens {
     /// # Errors
     ///
     /// A setting or file that cannot be used.
-    pub fn oauth2(config: &OAuth2Config) -> Result<Self, StartError> {
+    pub fn oauth2(config: &OAuth2Config) -> Result<Self, SetupError> {
         let client = ClientCredentials::new(config, &Author::Operator, &Environment::of_process())?;
         Ok(Self(Issuer::OAuth2(Box::new(client))))
     }
@@ -54,7 +54,7 @@ impl BearerTokens {
     /// # Errors
     ///
     /// A setting or file that cannot be used.
-    pub fn amazon_msk(config: &SigV4Config) -> Result<Self, StartError> {
+    pub fn amazon_msk(config: &SigV4Config) -> Result<Self, SetupError> {
         let signer = Signer::new(config, &Environment::of_process())?;
         Ok(Self(Issuer::AmazonMsk(Box::new(signer))))
     }

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use http::StatusCode;
 
-use crate::error::StartError;
+use crate::error::SetupError;
 
 /// The reason why there are no credentials for a request. The next attempt may succeed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CredentialsError {
+pub enum CredentialsError {
     /// A setting or file for the connection to the issuer cannot be used.
     #[error("cannot use the settings of the token endpoint")]
-    Connection(#[from] StartError),
+    Connection(#[from] SetupError),
     /// There is no response of the issuer.
     #[error("no response from the issuer of credentials")]
     Silent(#[source] reqwest::Error),

@@ -37,7 +37,7 @@ const MIN_BYTES: usize = 8;
 
 /// The secrets that a request was sent with.
 #[derive(Debug, Default)]
-pub(super) struct SentSecrets {
+pub struct SentSecrets {
     headers: Vec<HeaderValue>,
     /// Values of a form or a query, tokens in a path, and passwords.
     form: Vec<String>,
@@ -45,7 +45,7 @@ pub(super) struct SentSecrets {
 
 impl SentSecrets {
     /// Remembers the secrets in the headers of a request.
-    pub(super) fn of_headers(headers: &HeaderMap) -> Self {
+    pub(crate) fn of_headers(headers: &HeaderMap) -> Self {
         let values = [
             headers.get(header::AUTHORIZATION),
             headers.get(SECURITY_TOKEN),
@@ -57,7 +57,7 @@ impl SentSecrets {
     }
 
     /// Remembers the secrets in a request with samples: headers, parts of the URL and the password.
-    pub(super) fn of_write(url: &reqwest::Url, headers: &HeaderMap) -> Self {
+    pub fn of_write(url: &reqwest::Url, headers: &HeaderMap) -> Self {
         let is_public =
             |name: &str| name == "te" || PUBLIC_HEADERS.iter().any(|start| name.starts_with(start));
         let private = headers.iter().filter(|(name, _)| !is_public(name.as_str()));
@@ -74,7 +74,7 @@ impl SentSecrets {
     }
 
     /// Remembers the secrets in a request to a token endpoint, whose body is a form.
-    pub(super) fn of_request(request: &reqwest::Request) -> Self {
+    pub(crate) fn of_request(request: &reqwest::Request) -> Self {
         let form = request.body().and_then(reqwest::Body::as_bytes);
         let fields = form_urlencoded::parse(form.unwrap_or_default());
         let secrets = fields.filter(|(name, _)| FORM_FIELDS.contains(&&**name));
@@ -93,7 +93,7 @@ impl SentSecrets {
     }
 
     /// Overwrites the secrets in a protobuf message, whose length must not change.
-    pub(super) fn overwrite_in(&self, message: &mut [u8]) {
+    pub fn overwrite_in(&self, message: &mut [u8]) {
         for secret in self.secrets() {
             for start in 0..message.len() {
                 let part = message.get_mut(start..start + secret.len());
@@ -105,7 +105,7 @@ impl SentSecrets {
     }
 
     /// Replaces the secrets in the body of a response.
-    pub(super) fn remove_from(&self, body: &mut Vec<u8>) {
+    pub fn remove_from(&self, body: &mut Vec<u8>) {
         for secret in self.secrets() {
             let replaced = {
                 let text = String::from_utf8_lossy(body);

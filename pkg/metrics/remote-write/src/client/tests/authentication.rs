@@ -1,17 +1,22 @@
+//! Logins at mock issuers, and the credentials that a destination then gets.
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::response::Response;
+use credentials::Environment;
 use http::{HeaderMap, Method, Uri};
 use lifecycle::TaskGroup;
+use model::Clock;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::*;
 use crate::client::{Attempt, Client, FailureCause};
+use crate::config::EndpointConfig;
 use crate::protocol::Protocol;
 
 mod aws;

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use settings::Secret;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::error::StartError;
+use crate::error::SetupError;
 
 /// Remembers a digest of each file that was read.
 #[derive(Debug, Default)]
-pub(crate) struct Files(BTreeMap<PathBuf, u128>);
+pub struct Files(BTreeMap<PathBuf, u128>);
 
 impl Files {
     /// Reads a file that a setting names. Blocks.
@@ -17,8 +18,8 @@ impl Files {
     /// # Errors
     ///
     /// A file that cannot be read.
-    pub(crate) fn read(&mut self, path: &Path) -> Result<Vec<u8>, StartError> {
-        let contents = std::fs::read(path).map_err(|source| StartError::File {
+    pub(crate) fn read(&mut self, path: &Path) -> Result<Vec<u8>, SetupError> {
+        let contents = std::fs::read(path).map_err(|source| SetupError::File {
             path: path.to_owned(),
             source,
         })?;
@@ -30,14 +31,14 @@ impl Files {
     ///
     /// # Errors
     ///
-    /// As [`read`](Self::read).
-    pub(crate) fn read_text(&mut self, path: &Path) -> Result<String, StartError> {
+    /// A file that cannot be read.
+    pub fn read_text(&mut self, path: &Path) -> Result<String, SetupError> {
         let text = self.read(path)?;
         Ok(String::from_utf8_lossy(&text).trim().to_owned())
     }
 
     /// Returns whether no file was read.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -46,10 +47,22 @@ impl Files {
     ///
     /// Compares contents, because the modification time may stay the same: Kubernetes updates a
     /// mounted secret by changing a symbolic link.
-    pub(crate) fn have_changed(&self) -> bool {
+    pub fn have_changed(&self) -> bool {
         self.0.iter().any(|(path, digest)| {
             let now = std::fs::read(path).map(|contents| xxh3_128(&contents));
             now.ok() != Some(*digest)
         })
     }
+}
+
+/// Returns a secret of the settings, or the contents of the file that is named in its place.
+pub fn secret_or_file(
+    secret: &Secret,
+    file: &str,
+    files: &mut Files,
+) -> Result<String, SetupError> {
+    if !secret.is_empty() || file.is_empty() {
+        return Ok(secret.expose().to_owned());
+    }
+    files.read_text(Path::new(file))
 }

@@ -14,24 +14,24 @@ use std::sync::Arc;
 
 use http::{HeaderMap, header};
 use model::Clock;
+use tenant_config::remote_write::EndpointConfig;
 
 use self::azure::AzureIdentity;
 pub use self::bearer_tokens::{BearerToken, BearerTokenError, BearerTokens};
 use self::cache::Cache;
-pub(super) use self::cache::Generation;
-use self::error::CredentialsError;
+pub use self::cache::Generation;
+pub use self::error::CredentialsError;
 use self::google::GoogleCredentials;
 use self::oauth2::ClientCredentials;
 use self::sigv4::Signer;
-pub(super) use self::sigv4::normalize_path;
+pub use self::sigv4::normalize_path;
 use self::token::AccessToken;
-use super::environment::Environment;
-use crate::config::EndpointConfig;
-use crate::error::StartError;
+use crate::environment::Environment;
+use crate::error::SetupError;
 
 /// Adds access tokens or AWS signatures to the requests to one endpoint.
 #[derive(Debug)]
-pub(super) struct Authentication(Method);
+pub struct Authentication(Method);
 
 #[derive(Debug)]
 enum Method {
@@ -60,11 +60,11 @@ impl Authentication {
     /// # Errors
     ///
     /// A setting or file that cannot be used.
-    pub(super) fn new(
+    pub fn new(
         config: &EndpointConfig,
         environment: &Environment,
         clock: &Clock,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, SetupError> {
         if let Some(sigv4) = &config.sigv4 {
             let signer = Signer::new(sigv4, environment)?;
             return Ok(Self(Method::SigV4(signer)));
@@ -84,12 +84,12 @@ impl Authentication {
     }
 
     /// Adds the credentials to the headers of a request. Returns their generation, if
-    /// [`renew`](Self::renew) can replace them.
+    /// [`renew`](Self::renew) can replace them. Cancel-safe.
     ///
     /// # Errors
     ///
     /// The reason why there are no credentials at the moment.
-    pub(super) async fn authorize(
+    pub async fn authorize(
         &self,
         url: &reqwest::Url,
         headers: &mut HeaderMap,
@@ -108,7 +108,7 @@ impl Authentication {
 
     /// Discards credentials that a destination has not accepted, unless they are new. Returns
     /// whether the next request will have others.
-    pub(super) fn renew(&self, rejected: Generation) -> bool {
+    pub fn renew(&self, rejected: Generation) -> bool {
         match &self.0 {
             Method::Settings => false,
             Method::Token { cache, .. } => cache.discard(rejected),
@@ -126,6 +126,3 @@ impl TokenSource {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

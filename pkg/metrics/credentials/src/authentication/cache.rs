@@ -32,7 +32,7 @@ pub(super) trait Expiring {
 
 /// A version number that distinguishes cached credentials from earlier and later ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::client) struct Generation(u64);
+pub struct Generation(u64);
 
 /// Credentials, fetched when they are needed and kept until shortly before they expire.
 #[derive(Debug)]

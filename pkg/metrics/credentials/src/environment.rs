@@ -9,11 +9,11 @@ const SUFFIX: &str = "_PROXY";
 
 /// A copy of environment variables. It is an argument, so that tests can set them.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct Environment(HashMap<String, String>);
+pub struct Environment(HashMap<String, String>);
 
 impl Environment {
     /// Copies the variables of this process that are used and are valid UTF-8.
-    pub(crate) fn of_process() -> Self {
+    pub fn of_process() -> Self {
         let is_used = |name: &str| {
             PREFIXES.iter().any(|prefix| name.starts_with(prefix))
                 || name.to_uppercase().ends_with(SUFFIX)
@@ -39,7 +39,6 @@ impl fmt::Debug for Environment {
     }
 }
 
-#[cfg(test)]
 impl<const N: usize> From<[(&str, &str); N]> for Environment {
     fn from(variables: [(&str, &str); N]) -> Self {
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());

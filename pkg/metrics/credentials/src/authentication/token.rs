@@ -7,16 +7,16 @@ use model::Clock;
 use serde::Deserialize;
 use serde_json::Value;
 use settings::Secret;
+use tenant_config::remote_write::EndpointConfig;
 use tokio::task::spawn_blocking;
 
 use super::cache::Expiring;
 use super::error::CredentialsError;
-use crate::client::connection::Connection;
-use crate::client::environment::Environment;
-use crate::client::redaction::SentSecrets;
-use crate::client::response::printable;
-use crate::client::{read_capped, secret_header};
-use crate::config::EndpointConfig;
+use crate::environment::Environment;
+use crate::headers::secret_header;
+use crate::http_client;
+use crate::redaction::SentSecrets;
+use crate::response_body::{printable, read_capped};
 
 /// The timeout of metadata services. They are on the same host or network.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
@@ -146,9 +146,8 @@ pub(super) async fn connect(
     environment: &Environment,
 ) -> Result<reqwest::Client, CredentialsError> {
     let (config, environment) = (config.clone(), environment.clone());
-    let opening = spawn_blocking(move || Connection::open(&config, &environment));
-    let connection = opening.await.map_err(CredentialsError::Interrupted)??;
-    Ok(connection.http)
+    let opening = spawn_blocking(move || http_client::for_issuer(&config, &environment));
+    Ok(opening.await.map_err(CredentialsError::Interrupted)??)
 }
 
 /// Posts a form, and reads a token from the response.

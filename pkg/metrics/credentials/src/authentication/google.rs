@@ -18,8 +18,8 @@ use tenant_config::remote_write::cloud::GoogleIamConfig;
 
 use super::error::CredentialsError;
 use super::token::{self, AccessToken, issuer, metadata_service};
-use crate::client::environment::Environment;
-use crate::client::files::Files;
+use crate::environment::Environment;
+use crate::files::Files;
 
 /// The scope that Prometheus requests: the right to write metrics.
 const SCOPE: &str = "https://www.googleapis.com/auth/monitoring.write";
