@@ -19,7 +19,7 @@ use serde::Deserialize;
 use super::Violation;
 use crate::source_tree::{read, relative};
 
-/// The crates by level, lowest first, as in `ARCHITECTURE.md`.
+/// The crates by level, lowest first.
 ///
 /// An entry that ends with `*` matches the crates of that directory that no lower level names.
 const LEVELS: [&[&str]; 13] = [
@@ -182,8 +182,7 @@ pub(super) fn check(root: &Path) -> anyhow::Result<Vec<Violation>> {
         }
         let Some(level) = level_of(directory) else {
             let problem = format!(
-                "{directory} has no level: add it to the table in cmd/xtask/src/layout/crates.rs \
-                 and in ARCHITECTURE.md"
+                "{directory} has no level: add it to the table in cmd/xtask/src/layout/crates.rs"
             );
             report("levels", problem);
             continue;

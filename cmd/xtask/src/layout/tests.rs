@@ -111,8 +111,7 @@ fn crate_without_a_level_is_reported() {
         [violation(
             "pkg/util/Cargo.toml",
             "levels",
-            "pkg/util has no level: add it to the table in cmd/xtask/src/layout/crates.rs and in \
-             ARCHITECTURE.md",
+            "pkg/util has no level: add it to the table in cmd/xtask/src/layout/crates.rs",
         )]
     );
 }
