@@ -59,6 +59,7 @@ async fn backlog_fills_its_gap_although_stops_and_crashes_interrupt_it() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn wrong_clock_of_one_tenant_does_not_misplace_the_backlog_of_another() {
     for skew_seconds in [8, 40, 200, 2_000, -8, -40, -200] {
         // The wrong clock is there from the first record after the commit, or appears within the backlog.

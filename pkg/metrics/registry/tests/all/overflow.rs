@@ -511,7 +511,7 @@ fn limit_on_label_values_does_not_replace_the_status() {
 /// destinations and scrapers never have more than the limit, and their counters miss nothing.
 #[test]
 fn forall_histories_the_cap_holds_and_no_failure_is_lost() {
-    for seed in 0..96 {
+    for seed in fixtures::default_seeds(0..96) {
         let random = &mut StdRng::seed_from_u64(seed);
         let mut limit = |least: u64, scale: [u64; 3]| {
             let scale = scale[random.random_range(0..3)];

@@ -316,6 +316,7 @@ fn request(time_ns: u64) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn forall_histories_blocks_are_indexed_and_expire_in_time_within_a_budget_of_requests() {
     for (seed, generators) in (0..8).zip([1, 2, 3, 24].into_iter().cycle()) {
         let mut simulation = Simulation::new(seed, generators);

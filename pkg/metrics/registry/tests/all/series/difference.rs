@@ -333,7 +333,7 @@ fn difference_never_exceeds_what_was_counted() {
     fn pick<T: Copy>(random: &mut StdRng, values: &[T]) -> T {
         values[random.random_range(0..values.len())]
     }
-    for seed in 0..6_000 {
+    for seed in fixtures::default_seeds(0..6_000) {
         let random = &mut StdRng::seed_from_u64(seed);
         let is_exact = seed % 3 == 0;
         let step = |_| match random.random_range(0..if is_exact { 12 } else { 16 }) {

@@ -137,7 +137,7 @@ fn random_environments_behave_like_separate_tenants() {
             rates.map(|rate| (rate * 15.0).round()),
         )
     };
-    for seed in 0..8 {
+    for seed in fixtures::default_seeds(0..8) {
         let mut random = StdRng::seed_from_u64(seed);
         let (mut shared, mut models) = (tenant(false), NAMES.map(|_| tenant(false)));
         shared.run(random.random_range(0..6), &HEALTHY);

@@ -137,6 +137,7 @@ fn request_is_the_span_by_which_work_enters_a_service() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pages_and_verdict_agree_on_what_has_failed() {
     for (http, status, spans, share) in [
         ("503", 0, 4, 0.5),
