@@ -7,6 +7,7 @@ use overrides::RuntimeFileDocument;
 use schemars::schema_for;
 use serde_json::{Map, Value, json};
 use settings::schema_tree;
+use tenant_config::marks;
 
 /// Alternative key names: the type, the alternative name, and the real key.
 const ALIASES: [(&str, &str, &str); 3] = [
@@ -121,6 +122,7 @@ fn complete_type(name: &str, of_type: &mut Value) {
         if property.get("default").is_some_and(Value::is_object) {
             property.shift_remove("default");
         }
+        property.retain(|keyword, _| !marks::KEYWORDS.contains(&keyword.as_str()));
     }
     add_aliases(name, properties);
     let accepts_others = PARTLY_READ.contains(&name);

@@ -14,6 +14,7 @@ use settings::{Content, Entry, Node, Problem, Problems};
 use tenant_config::TenantConfig;
 use tenant_config::ignored_tempo_keys::IgnoredKey;
 use tenant_config::layout::{accepts_null, fill_blank_blocks};
+use tenant_config::marks;
 use tenant_config::overrides_document::OverridesDocument;
 use tenant_config::remote_write::Author;
 use tenant_config::validate_tenant::validate_tenant;
@@ -23,28 +24,6 @@ use crate::{incomplete_items, tempo_flat_keys};
 
 /// The entry that applies to all tenants.
 pub(crate) const ALL_TENANTS: &str = "*";
-
-/// Keys for which 0 or empty text means "not set in this layer", as in Tempo.
-const EMPTY_INHERITS: [&str; 18] = [
-    "ingestion.rate_strategy",
-    "ingestion.max_attribute_bytes",
-    "metrics_generator.collection_interval",
-    "metrics_generator.ingestion_time_range_slack",
-    "metrics_generator.trace_id_label_name",
-    "metrics_generator.generate_native_histograms",
-    "metrics_generator.native_histogram_bucket_factor",
-    "metrics_generator.limiter_type",
-    "metrics_generator.processor.host_info.metric_name",
-    "metrics_generator.processor.local_blocks.complete_block_timeout",
-    "metrics_generator.processor.local_blocks.max_block_duration",
-    "metrics_generator.processor.local_blocks.max_block_bytes",
-    "metrics_generator.processor.local_blocks.max_size",
-    "metrics_generator.processor.local_blocks.storage_retention",
-    "metrics_generator.processor.query_metrics_delay",
-    "metrics_generator.processor.requests.span_multiplier_key",
-    "metrics_generator.processor.service_graphs.span_multiplier_key",
-    "metrics_generator.processor.span_metrics.span_multiplier_key",
-];
 
 /// Alternative key names: the path of the block, the alternative name, and the real name.
 const ALIASES: [(&str, &str, &str); 2] = [
@@ -132,7 +111,7 @@ impl Layer {
             let message = "is set twice: here and beside registry; keep one";
             problems.push(Problem::new(path, message).at(entry.place().clone()));
         }
-        for path in EMPTY_INHERITS {
+        for path in marks::inheriting_if_empty() {
             let path = keys(path);
             if node.get_path(&path).is_some_and(is_empty) {
                 remove(&mut node, &path);

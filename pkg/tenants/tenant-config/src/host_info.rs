@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::marks::{empty_inherits, tenants_may_set};
+
 /// Settings of the host-info processor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -10,8 +12,10 @@ pub struct HostInfoConfig {
     /// Resource attributes that identify a host. The first one present is used. Default:
     /// `k8s.node.name`, `host.id`.
     #[serde(alias = "host_identifies")]
+    #[schemars(transform = tenants_may_set)]
     pub host_identifiers: Vec<String>,
     /// Name of the metric. Default: `traces_host_info`.
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub metric_name: String,
 }
 

@@ -5,12 +5,15 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::marks::empty_inherits;
+
 /// Limits on the data that the tenant sends.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct IngestionConfig {
     /// Whether the rate limit applies to each distributor or to all together. It is the same for
     /// all tenants. Default: local.
+    #[schemars(transform = empty_inherits)]
     pub rate_strategy: RateStrategy,
     /// Rate limit of the tenant's requests, in decompressed bytes per second; 0 accepts one burst
     /// and then nothing. Requests above the limit are rejected, and clients are told when to retry.
@@ -27,6 +30,7 @@ pub struct IngestionConfig {
     pub tenant_shard_size: u64,
     /// Maximum length of an attribute's key and of its text value, in bytes. Longer ones are cut. 0
     /// means `distributor.max_attribute_bytes`. Default: 0.
+    #[schemars(transform = empty_inherits)]
     pub max_attribute_bytes: u64,
     /// Delay before each response, to slow a client down. Has no effect. Default: none.
     #[serde(with = "settings::duration::option")]

@@ -10,6 +10,7 @@ pub mod ignored_tempo_keys;
 pub mod ingestion;
 pub mod layout;
 pub mod local_blocks;
+pub mod marks;
 pub mod metric_names;
 pub mod overrides_document;
 pub mod query_metrics;

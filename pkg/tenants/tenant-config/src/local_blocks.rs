@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use settings::ByteSize;
 
+use crate::marks::empty_inherits;
+
 /// Settings of the local-blocks processor, which stores recent spans for queries.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -17,18 +19,22 @@ pub struct LocalBlocksConfig {
     /// How long spans are stored. 0s inherits. Default: 1h.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
+    #[schemars(transform = empty_inherits)]
     pub complete_block_timeout: Duration,
     /// Age at which spans are moved from the log to a Parquet block. If there are few, they stay in the
     /// log for up to a 24th of `complete_block_timeout`, so that blocks do not become too small. 0s
     /// inherits. Default: 1m.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
+    #[schemars(transform = empty_inherits)]
     pub max_block_duration: Duration,
     /// Size of the log at which spans are moved to a block earlier. That also happens after 200,000 spans.
     /// 0 inherits. Default: 128MiB.
+    #[schemars(transform = empty_inherits)]
     pub max_block_bytes: ByteSize,
     /// Maximum disk space of the tenant's spans. Above it, the oldest ones are deleted. 0 inherits.
     /// Default: 10GiB.
+    #[schemars(transform = empty_inherits)]
     pub max_size: ByteSize,
     /// Keys of span and resource attributes that are not stored, for example because they contain personal
     /// data. Default: none.
@@ -39,6 +45,7 @@ pub struct LocalBlocksConfig {
     /// How long spans stay in object storage; at least as long as on disk. 0s inherits. Default: 72h.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
+    #[schemars(transform = empty_inherits)]
     pub storage_retention: Duration,
 
     /// Has no effect: spans can be queried as soon as they arrive.

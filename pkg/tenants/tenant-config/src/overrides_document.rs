@@ -15,6 +15,7 @@ use crate::cost_attribution::CostAttributionConfig;
 use crate::host_info::HostInfoConfig;
 use crate::ingestion::IngestionConfig;
 use crate::local_blocks::LocalBlocksConfig;
+use crate::marks::{empty_inherits, tenants_may_set};
 use crate::query_metrics::QueryMetricConfig;
 use crate::registry::{HistogramMode, LimiterType, RegistryConfig, SpanNameSanitization};
 use crate::remote_write::{EndpointConfig, RemoteWriteHeaders};
@@ -50,6 +51,7 @@ pub struct OverridesDocument {
     /// Which metrics are generated from the tenant's spans, and where they are sent.
     pub metrics_generator: GeneratorDocument,
     /// Names of `distributor.forwarders` that also receive the tenant's spans. Default: none.
+    #[schemars(transform = tenants_may_set)]
     pub forwarders: Vec<String>,
     /// Limits of queries. Has no effect.
     #[serde(skip_serializing)]
@@ -77,6 +79,7 @@ pub struct GeneratorDocument {
     /// Processors that generate metrics from the tenant's spans. An empty list generates none.
     /// Default: none.
     #[schemars(with = "Vec<Processor>")]
+    #[schemars(transform = tenants_may_set)]
     pub processors: Processors,
     /// The most processors that the tenant gets, whichever layer sets `processors`. A processor includes its
     /// subprocessors. Tenants cannot set this themselves. Default: all.
@@ -91,11 +94,13 @@ pub struct GeneratorDocument {
     /// has one sample per interval. Default: 15s.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub collection_interval: Duration,
     /// Maximum difference between the end of a span and the current time, in either direction.
     /// Spans outside it are discarded. 0s inherits. Default: 10m; 30s with `compatibility: tempo`.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub ingestion_time_range_slack: Duration,
     /// Maximum number of active series, unless `limiter_type` is `entity`; 0 means no limit. If the
     /// tenant has more, its least used label sets end at the next collection. Default: 0.
@@ -104,37 +109,46 @@ pub struct GeneratorDocument {
     /// tenant has more, the least used ones end at the next collection. Default: 0.
     pub max_active_entities: u64,
     /// Whether the limit applies to series or label sets. Default: series.
+    #[schemars(transform = empty_inherits)]
     pub limiter_type: LimiterType,
     /// Maximum number of values of one label. Further values are replaced. 0 means no limit.
     /// Default: 0.
     pub max_cardinality_per_label: u64,
     /// Whether no samples are generated. Series are still counted, which shows how many there would
     /// be. Default: false.
+    #[schemars(transform = tenants_may_set)]
     pub disable_collection: bool,
     /// Whether a planned stop ends all series with staleness markers, so that they begin at 0 after
     /// the next start. Otherwise they continue. Default: false.
     pub stale_on_shutdown: bool,
     /// Type of the duration histograms. Default: classic.
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub generate_native_histograms: HistogramMode,
     /// Maximum growth factor from one native-histogram bucket to the next, above 1; 0 inherits. The
     /// next lower supported factor is used: 65536, 256, 16, 4, 2 and its repeated square roots down
     /// to 1.0027. Default: 1.1, which gives 1.0905.
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub native_histogram_bucket_factor: f64,
     /// Maximum number of buckets in a native histogram; 0 means no limit. A histogram that needs
     /// more gets wider buckets until its next reset. Default: 100.
+    #[schemars(transform = tenants_may_set)]
     pub native_histogram_max_bucket_number: u32,
     /// Minimum time that a native histogram counts before it is reset to get its resolution back.
     /// Only one with widened buckets is reset, right after a collection. Default: 15m.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
+    #[schemars(transform = tenants_may_set)]
     pub native_histogram_min_reset_duration: Duration,
     /// Name of the exemplar label with the trace id. Default: `traceID`.
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub trace_id_label_name: String,
     /// Whether variable parts of span names are replaced by `<_>`: numbers, UUIDs, hashes, tokens,
     /// addresses and literals. Default: off.
+    #[schemars(transform = tenants_may_set)]
     pub span_name_sanitization: SpanNameSanitization,
     /// Whether series get the label `environment` from the resource attribute `deployment.environment.name` or
     /// `deployment.environment`, and problems are judged for each environment. Default: false.
+    #[schemars(transform = tenants_may_set)]
     pub separate_environments: bool,
     /// Remote-write destinations of the tenant's samples. They replace all destinations of the
     /// weaker layers. Default: none.
@@ -175,6 +189,7 @@ pub struct ProcessorDocument {
     /// 0s inherits. Default: `ingestion_time_range_slack` if that is set, otherwise 30s.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
+    #[schemars(transform = empty_inherits)]
     pub query_metrics_delay: Duration,
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::marks::{empty_inherits, tenants_may_set};
 use crate::remote_write::relabel::RelabelConfig;
 use crate::span_metrics::{DimensionMapping, FilterPolicy, IntrinsicDimensions, SpanMetricsConfig};
 
@@ -20,13 +21,16 @@ pub const DURATION: &str = "traces_requests_duration_seconds";
 #[serde(default)]
 pub struct RequestsConfig {
     /// Upper bounds of the histogram buckets, in seconds. Default: 0.002 to 16.384, each twice the one before.
+    #[schemars(transform = tenants_may_set)]
     pub histogram_buckets: Vec<f64>,
     /// Attributes that become labels. They are read from the resource first, then from the span. Each dimension
     /// multiplies the number of series by the number of its values. Default: none.
+    #[schemars(transform = tenants_may_set)]
     pub dimensions: Vec<String>,
     /// Label values for requests without the attribute of a dimension, by attribute. Default: none.
     pub dimension_defaults: BTreeMap<String, String>,
     /// Labels that combine several attributes. Default: none.
+    #[schemars(transform = tenants_may_set)]
     pub dimension_mappings: Vec<DimensionMapping>,
     /// Rules that change labels before a request is counted, so that series with the same result are added
     /// up. They see resource attributes as `__resource_<label>`, and cannot drop series. Default: none.
@@ -36,10 +40,13 @@ pub struct RequestsConfig {
     pub max_exemplars_per_series: Option<usize>,
     /// Attribute with the sampling rate. Its value is the share of spans that were kept, such as
     /// 0.05, or N for "1 of N", such as 20. Empty means no such attribute.
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub span_multiplier_key: String,
     /// Whether counts are scaled by the sampling probability in `tracestate`. Default: false.
+    #[schemars(transform = tenants_may_set)]
     pub enable_tracestate_span_multiplier: bool,
     /// Filters for the requests that are counted. A request must pass all of them. Default: all requests.
+    #[schemars(transform = tenants_may_set)]
     pub filter_policies: Vec<FilterPolicy>,
 }
 

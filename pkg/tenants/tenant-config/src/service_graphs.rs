@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::remote_write::relabel::RelabelConfig;
 use super::span_metrics::{FilterPolicy, exponential_buckets};
+use crate::marks::{empty_inherits, tenants_may_set};
 
 /// Default bucket bounds below Tempo's, in seconds. Most calls to databases and caches are this fast.
 const FAST_BUCKETS: [f64; 5] = [0.002, 0.005, 0.01, 0.025, 0.05];
@@ -46,8 +47,10 @@ pub struct ServiceGraphsConfig {
     /// Upper bounds of the latency histogram buckets, in seconds. Default: 0.002, 0.005, 0.01, 0.025,
     /// 0.05, and 0.1 to 12.8, each twice the one before; with `compatibility: tempo` only those from
     /// 0.1.
+    #[schemars(transform = tenants_may_set)]
     pub histogram_buckets: Vec<f64>,
     /// Attributes that become labels. Default: none.
+    #[schemars(transform = tenants_may_set)]
     pub dimensions: Vec<String>,
     /// Rules that change labels before an edge is counted, so that series with the same result are
     /// added up. They cannot drop series. Default: none.
@@ -57,10 +60,13 @@ pub struct ServiceGraphsConfig {
     pub span_name_labels: Vec<EdgeSide>,
     /// Whether each dimension becomes two labels, with the prefixes `client_` and `server_`.
     /// Default: false.
+    #[schemars(transform = tenants_may_set)]
     pub enable_client_server_prefix: bool,
     /// Whether the time between producer and consumer is recorded in a histogram. Default: false.
+    #[schemars(transform = tenants_may_set)]
     pub enable_messaging_system_latency_histogram: bool,
     /// Whether edges to virtual nodes get a label that says so. Default: false.
+    #[schemars(transform = tenants_may_set)]
     pub enable_virtual_node_label: bool,
     /// The spans without a counterpart that get a virtual node. Has no effect with
     /// `count_unpaired_calls`. Default: all.
@@ -75,6 +81,7 @@ pub struct ServiceGraphsConfig {
     /// one with a value is used. Each also stands for its other names in the OpenTelemetry semantic
     /// conventions. Attributes of a server span that describe its own host are never used as its
     /// caller.
+    #[schemars(transform = tenants_may_set)]
     pub peer_attributes: Vec<String>,
     /// Span attributes that identify a database. The first one with a value is used. Each also
     /// stands for its other names in the OpenTelemetry semantic conventions.
@@ -90,11 +97,14 @@ pub struct ServiceGraphsConfig {
     /// tempo`.
     pub unknown_server_name: String,
     /// Attribute with the sampling rate, as in span metrics; empty for none.
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub span_multiplier_key: String,
     /// Whether counts are scaled by the sampling probability in `tracestate`: its threshold
     /// `ot=th:`, or else the older exponent `ot=p:`. Default: false.
+    #[schemars(transform = tenants_may_set)]
     pub enable_tracestate_span_multiplier: bool,
     /// Filters for the spans that are counted. Default: all spans.
+    #[schemars(transform = tenants_may_set)]
     pub filter_policies: Vec<FilterPolicy>,
     /// Whether a duration of 0 s is recorded for a side that is not instrumented, as Tempo does.
     /// Default: false.

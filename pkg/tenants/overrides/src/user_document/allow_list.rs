@@ -1,56 +1,11 @@
-//! The settings that tenants may change themselves.
+//! The allow list of tenants' own settings: the keys whose fields have the mark `tenants_may_set`, and
+//! everything below them.
 
 use serde_json::{Map, Value};
 use telemetry::Expected;
+use tenant_config::marks::settable_by_tenants;
 
 use crate::key_paths::visit_leaves;
-
-/// Paths in the overrides layout that a tenant may change, including everything below them.
-///
-/// These are the user-configurable overrides of Tempo 2.10, and their equivalents for `requests`. Limits and
-/// destinations are not among them.
-const ALLOWED: [&str; 40] = [
-    "cost_attribution.dimensions",
-    "forwarders",
-    "metrics_generator.collection_interval",
-    "metrics_generator.disable_collection",
-    "metrics_generator.generate_native_histograms",
-    "metrics_generator.ingestion_time_range_slack",
-    "metrics_generator.native_histogram_bucket_factor",
-    "metrics_generator.native_histogram_max_bucket_number",
-    "metrics_generator.native_histogram_min_reset_duration",
-    "metrics_generator.processors",
-    "metrics_generator.separate_environments",
-    "metrics_generator.span_name_sanitization",
-    "metrics_generator.trace_id_label_name",
-    "metrics_generator.processor.host_info.host_identifiers",
-    "metrics_generator.processor.host_info.metric_name",
-    "metrics_generator.processor.requests.dimension_mappings",
-    "metrics_generator.processor.requests.dimensions",
-    "metrics_generator.processor.requests.enable_tracestate_span_multiplier",
-    "metrics_generator.processor.requests.filter_policies",
-    "metrics_generator.processor.requests.histogram_buckets",
-    "metrics_generator.processor.requests.span_multiplier_key",
-    "metrics_generator.processor.service_graphs.dimensions",
-    "metrics_generator.processor.service_graphs.enable_client_server_prefix",
-    "metrics_generator.processor.service_graphs.enable_messaging_system_latency_histogram",
-    "metrics_generator.processor.service_graphs.enable_tracestate_span_multiplier",
-    "metrics_generator.processor.service_graphs.enable_virtual_node_label",
-    "metrics_generator.processor.service_graphs.filter_policies",
-    "metrics_generator.processor.service_graphs.histogram_buckets",
-    "metrics_generator.processor.service_graphs.peer_attributes",
-    "metrics_generator.processor.service_graphs.span_multiplier_key",
-    "metrics_generator.processor.span_metrics.dimension_mappings",
-    "metrics_generator.processor.span_metrics.dimensions",
-    "metrics_generator.processor.span_metrics.enable_instance_label",
-    "metrics_generator.processor.span_metrics.enable_target_info",
-    "metrics_generator.processor.span_metrics.enable_tracestate_span_multiplier",
-    "metrics_generator.processor.span_metrics.filter_policies",
-    "metrics_generator.processor.span_metrics.histogram_buckets",
-    "metrics_generator.processor.span_metrics.intrinsic_dimensions",
-    "metrics_generator.processor.span_metrics.span_multiplier_key",
-    "metrics_generator.processor.span_metrics.target_info_excluded_dimensions",
-];
 
 /// Returns the dotted paths in a document that tenants may not set, including those that are null.
 /// A block around allowed settings is not reported, even if it has the wrong type: decoding the
@@ -58,7 +13,7 @@ const ALLOWED: [&str; 40] = [
 pub(crate) fn forbidden_paths(document: &Value) -> Vec<String> {
     let mut forbidden_paths = Vec::new();
     visit_leaves(document, &mut Vec::new(), &mut |keys, _| {
-        if !ALLOWED.iter().any(|allowed| overlaps(allowed, keys)) {
+        if !settable_by_tenants().any(|allowed| overlaps(allowed, keys)) {
             forbidden_paths.push(keys.join("."));
         }
     });
@@ -67,9 +22,8 @@ pub(crate) fn forbidden_paths(document: &Value) -> Vec<String> {
 
 /// Returns whether a tenant may set the key at a path.
 pub fn is_allowed(keys: &[&str]) -> bool {
-    let covers =
-        |allowed: &&str| overlaps(allowed, keys) && allowed.split('.').count() <= keys.len();
-    ALLOWED.iter().any(covers)
+    settable_by_tenants()
+        .any(|allowed| overlaps(allowed, keys) && allowed.split('.').count() <= keys.len())
 }
 
 /// Returns whether one path starts with the other. They are compared key by key, because the keys of a
@@ -84,7 +38,7 @@ fn overlaps(allowed: &str, keys: &[&str]) -> bool {
 /// Returns the part of a document that tenants may set.
 pub fn allowed_part(document: &Value) -> Value {
     let mut part = Value::Object(Map::new());
-    for path in ALLOWED {
+    for path in settable_by_tenants() {
         let value = path
             .split('.')
             .try_fold(document, |value, key| value.get(key));
@@ -113,7 +67,7 @@ mod tests {
 
     #[test]
     fn every_allowed_path_exists_in_the_schema() {
-        for path in ALLOWED {
+        for path in settable_by_tenants() {
             let mut document = Value::Null;
             for key in path.rsplit('.') {
                 document = json!({ key: document });
