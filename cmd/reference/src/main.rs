@@ -8,6 +8,7 @@ use pages::Task;
 
 mod configuration_page;
 mod metrics_page;
+mod own_settings_page;
 mod pages;
 mod schemas;
 
@@ -24,13 +25,13 @@ fn main() -> anyhow::Result<ExitCode> {
         .ancestors()
         .nth(2)
         .context("the crate is not two directories below the workspace")?;
-    let stale = pages::update(root, pages::all()?, task)?;
+    let stale = pages::update(root, pages::all(root)?, task)?;
     let done = match task {
         Task::Write => "updated",
         Task::Check => "out of date: run `make reference`",
     };
     for page in &stale {
-        eprintln!("docs/reference/{page}: {done}");
+        eprintln!("docs/{page}: {done}");
     }
     if task == Task::Check && !stale.is_empty() {
         return Ok(ExitCode::FAILURE);

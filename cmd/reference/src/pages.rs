@@ -1,4 +1,4 @@
-//! Generates the pages in `docs/reference`.
+//! Generates the pages in `docs/reference`, and the generated parts of other pages.
 
 use std::path::Path;
 
@@ -6,36 +6,52 @@ use anyhow::Context;
 
 use crate::configuration_page::configuration_page;
 use crate::metrics_page::metrics_page;
+use crate::own_settings_page::own_settings_page;
 use crate::schemas::{configuration_schema, runtime_file_schema};
 
 /// The action for generated pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Task {
-    /// Write them to `docs/reference`.
+    /// Write them to `docs`.
     Write,
-    /// Compare them with the files in `docs/reference`.
+    /// Compare them with the files in `docs`.
     Check,
 }
 
-/// A generated page: the name of the file, and its text.
+/// A generated page: its path below `docs`, and its text.
 type Page = (&'static str, String);
 
-/// Returns all pages.
+/// Returns all pages of the workspace at `root`.
 ///
 /// # Errors
 ///
-/// If a schema cannot be written as text.
-pub(crate) fn all() -> anyhow::Result<Vec<Page>> {
+/// If a schema cannot be written as text, or a partly generated page cannot be read.
+pub(crate) fn all(root: &Path) -> anyhow::Result<Vec<Page>> {
     let text = |schema| -> anyhow::Result<String> {
         let text = serde_json::to_string_pretty(&schema).context("cannot write the schema")?;
         Ok(text + "\n")
     };
+    let own_settings = "tenants/own-settings.md";
+    let with_table = std::fs::read_to_string(root.join("docs").join(own_settings))
+        .map_err(anyhow::Error::from)
+        .and_then(|page| own_settings_page(&page))
+        .with_context(|| format!("cannot update docs/{own_settings}"))?;
     Ok(vec![
-        ("configuration.md", configuration_page()),
-        ("configuration.schema.json", text(configuration_schema())?),
-        ("metrics.md", metrics_page()),
-        ("openapi.json", http_api::openapi::DESCRIPTION.clone()),
-        ("overrides.schema.json", text(runtime_file_schema())?),
+        ("reference/configuration.md", configuration_page()),
+        (
+            "reference/configuration.schema.json",
+            text(configuration_schema())?,
+        ),
+        ("reference/metrics.md", metrics_page()),
+        (
+            "reference/openapi.json",
+            http_api::openapi::DESCRIPTION.clone(),
+        ),
+        (
+            "reference/overrides.schema.json",
+            text(runtime_file_schema())?,
+        ),
+        (own_settings, with_table),
     ])
 }
 
@@ -52,7 +68,7 @@ pub(crate) fn update(
 ) -> anyhow::Result<Vec<&'static str>> {
     let mut stale = Vec::new();
     for (name, text) in pages {
-        let path = root.join("docs/reference").join(name);
+        let path = root.join("docs").join(name);
         if std::fs::read(&path).is_ok_and(|current| current == text.as_bytes()) {
             continue;
         }
@@ -72,7 +88,7 @@ mod tests {
     #[test]
     fn pages_that_are_out_of_date_are_found_and_updated() {
         let root = tempfile::tempdir().unwrap();
-        let directory = root.path().join("docs/reference");
+        let directory = root.path().join("docs");
         std::fs::create_dir_all(&directory).unwrap();
         std::fs::write(directory.join("b.md"), "new").unwrap();
         std::fs::write(directory.join("c.md"), "old").unwrap();
