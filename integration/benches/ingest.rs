@@ -309,7 +309,7 @@ fn pushing_with(
         processors: Processors::from_iter(processors.iter().copied()),
         ..defaults
     };
-    config.registry.generate_native_histograms = histograms;
+    config.generate_native_histograms = histograms;
     let push = |first_trace| Push {
         tenant: model::TenantId::single(),
         request: request(first_trace).encode_to_vec().into(),

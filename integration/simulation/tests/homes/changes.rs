@@ -284,7 +284,7 @@ impl Run {
         tenant.changed_ms = self.deployment.now_ms();
         let config = overrides.for_tenant(&tenant.id);
         tenant.truth.note_settings(&config);
-        if config.registry.disable_collection || config.remote_write.is_empty() {
+        if config.disable_collection || config.remote_write.is_empty() {
             tenant.written_since_ms = u64::MAX;
         } else if tenant.written_since_ms == u64::MAX {
             // Series that continue get no second zero, so their increase begins at their next sample.
@@ -361,9 +361,9 @@ impl Run {
         for tenant in self.tenants.iter().filter(is_settled) {
             let config = self.surroundings.overrides.for_tenant(&tenant.id);
             let (series, label_sets) = destination.active(&tenant.id);
-            let (active, limit) = match config.registry.limiter_type {
-                LimiterType::Series => (series, config.registry.max_active_series),
-                LimiterType::Entity => (label_sets, config.registry.max_active_entities),
+            let (active, limit) = match config.limiter_type {
+                LimiterType::Series => (series, config.max_active_series),
+                LimiterType::Entity => (label_sets, config.max_active_entities),
             };
             prop_assert!(
                 limit == 0 || active <= limit,
@@ -371,7 +371,7 @@ impl Run {
             );
             let mut names = destination.active_values(&tenant.id, "span_name");
             names.remove(registry::LABEL_OVERFLOW);
-            let limit = config.registry.max_cardinality_per_label;
+            let limit = config.max_cardinality_per_label;
             prop_assert!(limit == 0 || names.len() as u64 <= limit, "{names:?}");
         }
         Ok(())

@@ -139,9 +139,9 @@ impl Node {
             remote_write: [serde_json::from_value(endpoint).unwrap()].into(),
             ..TenantConfig::default()
         };
-        config.registry.collection_interval = Duration::from_millis(COLLECTION_INTERVAL_MS);
+        config.collection_interval = Duration::from_millis(COLLECTION_INTERVAL_MS);
         // Half of a small limit is the reserve for overflow series.
-        config.registry.max_active_series = 2 * options.series_limit;
+        config.max_active_series = 2 * options.series_limit;
         config.home_generator = options.pin.to_owned();
         let dependencies = Dependencies {
             overrides: Overrides::fixed(config),

@@ -132,7 +132,7 @@ impl Cluster {
             remote_write: [serde_json::from_value(endpoint).unwrap()].into(),
             ..TenantConfig::default()
         };
-        config.registry.collection_interval = INTERVAL;
+        config.collection_interval = INTERVAL;
         let (directory, spool) = (self.directory.path().join(&own.id), Spool::default());
         let homes = Homes::new(
             Dependencies {

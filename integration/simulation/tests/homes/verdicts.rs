@@ -285,8 +285,14 @@ fn one_failure_at_a_low_rate_names_nothing_even_if_it_stands_for_many() {
     let situation: Situation = ("one failure", &[OneError("payments")], &[]);
     check(&[Traffic(0.04)], |_| {}, &[situation]);
     let weighted = |config: &mut TenantConfig| {
-        config.span_metrics.enable_tracestate_span_multiplier = true;
-        config.service_graphs.enable_tracestate_span_multiplier = true;
+        config
+            .processor
+            .span_metrics
+            .enable_tracestate_span_multiplier = true;
+        config
+            .processor
+            .service_graphs
+            .enable_tracestate_span_multiplier = true;
     };
     check(&[Traffic(0.04)], weighted, &[situation]);
     check(&[], weighted, &[ERRORS, SLOW]);
@@ -317,7 +323,7 @@ fn shop_with(faults: &[Fault], configure: fn(&mut TenantConfig)) -> Shop {
 fn collections_once_a_minute_are_enough() {
     for (name, faults, want) in [ERRORS, DOWN, SLOW, STOPPED, NO_SPANS] {
         let shop = shop_with(faults, |config| {
-            config.registry.collection_interval = Duration::from_secs(60)
+            config.collection_interval = Duration::from_secs(60)
         });
         assert_eq!(problems(&shop), named(want.iter().copied()), "{name}");
     }
@@ -375,7 +381,7 @@ mod full_suite {
 
     #[test]
     fn errors_are_named_at_the_series_limit() {
-        let limited = |config: &mut TenantConfig| config.registry.max_active_series = 3_000;
+        let limited = |config: &mut TenantConfig| config.max_active_series = 3_000;
         let mut shop = Shop::new(0, limited);
         shop.faults = vec![Scanner];
         shop.run(60);

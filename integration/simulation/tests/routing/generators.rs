@@ -22,7 +22,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use node::push_services::{NodePushDependencies, NodePushMetrics, NodePushService};
 use overrides::{
-    IngestionConfig, Overrides, Processor, Processors, ServiceGraphsConfig, TenantConfig,
+    IngestionConfig, Overrides, Processor, ProcessorDocument, Processors, ServiceGraphsConfig,
+    TenantConfig,
 };
 use parking_lot::Mutex;
 use placement::{MemberState, Role};
@@ -109,10 +110,13 @@ pub(crate) fn config(world: &World) -> TenantConfig {
         },
         ring_size: world.ring_size(),
         ingestion_time_range_slack: Duration::from_secs(3_600),
-        service_graphs: ServiceGraphsConfig {
-            dimensions: vec![CALL.to_owned()],
-            histogram_buckets: vec![1.0],
-            ..TenantConfig::tempo().service_graphs
+        processor: ProcessorDocument {
+            service_graphs: ServiceGraphsConfig {
+                dimensions: vec![CALL.to_owned()],
+                histogram_buckets: vec![1.0],
+                ..TenantConfig::tempo().processor.service_graphs
+            },
+            ..TenantConfig::tempo().processor
         },
         ..TenantConfig::tempo()
     }

@@ -86,10 +86,10 @@ fn tenants(config: &AppConfig, overrides: &Overrides) -> Vec<Tenant> {
         config: overrides.for_tenant(&id),
     });
     let makes_samples = |Tenant { config, .. }: &Tenant| {
-        let has_queries =
-            !config.queries.is_empty() && config.processors.contains(Processor::LocalBlocks);
+        let has_queries = !config.processor.queries.is_empty()
+            && config.processors.contains(Processor::LocalBlocks);
         let has_series = has_queries || config.processors.iter().any(Processor::makes_series);
-        has_series && !config.registry.disable_collection
+        has_series && !config.disable_collection
     };
     listed.chain(unlisted).filter(makes_samples).collect()
 }

@@ -149,7 +149,7 @@ pub(crate) fn no_object_storage(
     config: &AppConfig,
     overrides: &Overrides,
 ) -> Option<ConfigWarning> {
-    let is_needed = overrides.any(|tenant| tenant.local_blocks.flush_to_storage);
+    let is_needed = overrides.any(|tenant| tenant.processor.local_blocks.flush_to_storage);
     (is_needed && !config.storage.recent_spans.is_set()).then(|| {
         ConfigWarning::new(
             "storage.recent_spans",
@@ -162,8 +162,7 @@ pub(crate) fn no_object_storage(
 /// Returns a warning if no tenant's spans become metrics or are stored, with the reason.
 pub(crate) fn no_metrics(config: &AppConfig, overrides: &Overrides) -> Option<ConfigWarning> {
     let processes = |config: &TenantConfig| config.processors.iter().any(Processor::makes_series);
-    let generates_metrics =
-        |config: &TenantConfig| processes(config) && !config.registry.disable_collection;
+    let generates_metrics = |config: &TenantConfig| processes(config) && !config.disable_collection;
     // Without multi-tenancy, only the settings of one tenant matter.
     let has_any = |fits: &dyn Fn(&TenantConfig) -> bool| match config.multitenancy_enabled {
         true => overrides.any(fits),

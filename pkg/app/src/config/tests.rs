@@ -53,8 +53,8 @@ fn recorded(processors: &[Processor]) -> TenantConfig {
         processors: processors.iter().copied().collect(),
         ..TenantConfig::default()
     };
-    want.registry.collection_interval = Duration::from_secs(5);
-    want.service_graphs.wait = Duration::from_secs(3);
+    want.collection_interval = Duration::from_secs(5);
+    want.processor.service_graphs.wait = Duration::from_secs(3);
     want
 }
 
@@ -81,11 +81,11 @@ fn load_file(file: Option<&std::path::Path>, expand_env: bool) -> Result<Loaded,
 #[test]
 fn reads_recorded_settings_of_the_process_block() {
     let mut want = recorded(&BOTH);
-    want.service_graphs.dimensions = vec!["region".to_owned()];
-    want.service_graphs.histogram_buckets = vec![0.1, 0.3];
-    want.span_metrics.dimensions = vec!["http.method".to_owned()];
-    want.span_metrics.histogram_buckets = vec![0.01, 0.1, 1.0];
-    want.span_metrics.intrinsic_dimensions = IntrinsicDimensions {
+    want.processor.service_graphs.dimensions = vec!["region".to_owned()];
+    want.processor.service_graphs.histogram_buckets = vec![0.1, 0.3];
+    want.processor.span_metrics.dimensions = vec!["http.method".to_owned()];
+    want.processor.span_metrics.histogram_buckets = vec![0.01, 0.1, 1.0];
+    want.processor.span_metrics.intrinsic_dimensions = IntrinsicDimensions {
         service: true,
         span_name: true,
         span_kind: false,
@@ -93,7 +93,7 @@ fn reads_recorded_settings_of_the_process_block() {
         status_message: false,
     };
     let kind = PolicyValue::Text("SPAN_KIND_SERVER".to_owned());
-    want.span_metrics.filter_policies = vec![server_spans("kind", kind)];
+    want.processor.span_metrics.filter_policies = vec![server_spans("kind", kind)];
     assert_eq!(case(include_str!("../../testdata/base-only.json")), want);
 }
 
@@ -107,10 +107,10 @@ fn reads_recorded_external_labels_and_lengths() {
     want.registry.inject_tenant_id_as = "tenant_id".to_owned();
     want.registry.max_label_name_length = 12;
     want.registry.max_label_value_length = 30;
-    want.span_metrics.dimensions = ["k8s.cluster.name", "k8s.cluster.uid", "vname"]
+    want.processor.span_metrics.dimensions = ["k8s.cluster.name", "k8s.cluster.uid", "vname"]
         .map(str::to_owned)
         .into();
-    want.span_metrics.enable_target_info = true;
+    want.processor.span_metrics.enable_target_info = true;
     assert_eq!(
         case(include_str!("../../testdata/ext-and-maxlen.json")),
         want
@@ -120,7 +120,8 @@ fn reads_recorded_external_labels_and_lengths() {
 #[test]
 fn keeps_the_boolean_type_of_a_recorded_filter() {
     let mut want = recorded(&[Processor::SpanMetrics]);
-    want.span_metrics.filter_policies = vec![server_spans("span.flag", PolicyValue::Boolean(true))];
+    want.processor.span_metrics.filter_policies =
+        vec![server_spans("span.flag", PolicyValue::Boolean(true))];
     assert_eq!(
         case(include_str!("../../testdata/filter-types-bool.json")),
         want
@@ -136,7 +137,7 @@ fn reads_recorded_dimension_mappings() {
         first_present: false,
     };
     let mut want = recorded(&[Processor::SpanMetrics]);
-    want.span_metrics.dimension_mappings = vec![
+    want.processor.span_metrics.dimension_mappings = vec![
         mapping("kind_and_val", &["vname", "dim.val"], "/"),
         mapping("one", &["http.method"], ""),
         mapping("service", &["service.namespace", "service.name"], "::"),
@@ -205,9 +206,9 @@ fn example_overrides_load() {
     assert_eq!(external.remote_write.len(), 2);
     let shop = overrides.for_tenant(&TenantId::parse("shop").unwrap());
     assert_eq!(*shop.remote_write, []);
-    assert_eq!(shop.registry.max_active_series, 1_000_000);
+    assert_eq!(shop.max_active_series, 1_000_000);
     assert_eq!(shop.processors, Processors::from([Processor::SpanMetrics]));
-    assert_eq!(shop.span_metrics.dimension_mappings.len(), 1);
+    assert_eq!(shop.processor.span_metrics.dimension_mappings.len(), 1);
 }
 
 #[test]
@@ -255,7 +256,7 @@ fn required_forwarder_raises_the_default_ingestion_slack() {
         let tenant = tenant(load(&text).overrides);
         [
             tenant.ingestion_time_range_slack,
-            tenant.query_metrics_delay,
+            tenant.processor.query_metrics_delay,
         ]
         .map(|time| time.as_secs())
     };

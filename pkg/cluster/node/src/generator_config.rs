@@ -9,7 +9,7 @@ mod traces_storage;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use overrides::{Compatibility, LimiterType, ProcessorDocument, RegistryDocument};
+use overrides::{Compatibility, LimiterType, ProcessorDocument, RegistryConfig};
 use remote_write::{EndpointConfig, Fsync, RemoteWriteConfig, SpoolConfig};
 use ring::config::RingConfig;
 use schemars::JsonSchema;
@@ -38,7 +38,7 @@ pub struct GeneratorConfig {
     pub processor: ProcessorDocument,
 
     /// Defaults of the registry for all tenants.
-    pub registry: RegistryDocument,
+    pub registry: RegistryConfig,
 
     /// Default for all tenants: how far the end of a span may be from the current time. Spans
     /// outside of this range are discarded. Default: 10m. With `compatibility: tempo` it is 30s,
@@ -181,7 +181,7 @@ impl Default for GeneratorConfig {
             storage: StorageConfig::default(),
             compatibility: Compatibility::default(),
             processor: ProcessorDocument::default(),
-            registry: RegistryDocument::default(),
+            registry: RegistryConfig::default(),
             metrics_ingestion_time_range_slack: Compatibility::default().slack(),
             limiter_type: LimiterType::default(),
             max_lanes: 0,

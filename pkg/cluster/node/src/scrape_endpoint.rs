@@ -175,7 +175,7 @@ async fn metrics(
     };
     let is_large = target.active_series() >= LARGE_SCRAPE_SERIES;
     let class = if is_large { LARGE_SCRAPE } else { SCRAPE };
-    let histograms = target.config().registry.generate_native_histograms;
+    let histograms = target.config().generate_native_histograms;
     let negotiated = Negotiated::of(accept, histograms != HistogramMode::Classic);
     let content_type = content_type(negotiated);
     let takes_exemplars = negotiated.takes_exemplars();
@@ -206,7 +206,7 @@ async fn metrics(
                 negotiated,
                 external_labels: series.external_labels,
                 tenant_labels,
-                trace_id_label: target.config().registry.trace_id_label_name.clone(),
+                trace_id_label: target.config().trace_id_label_name.clone(),
                 has_created_lines: parameters.created,
             };
             write_response(&series.registry, series.scrape, options, output)

@@ -388,7 +388,7 @@ impl Generator {
 
 /// Returns the limits of a tenant's recent spans according to its settings.
 fn span_limits(config: &TenantConfig) -> TenantLimits {
-    let settings = &config.local_blocks;
+    let settings = &config.processor.local_blocks;
     TenantLimits {
         retention: settings.complete_block_timeout,
         storage_retention: settings.time_in_storage(),

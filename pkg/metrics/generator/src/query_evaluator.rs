@@ -177,9 +177,9 @@ impl QueryEvaluator {
         };
         let nanoseconds =
             |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-        let delay_ns = nanoseconds(config.query_metrics_delay);
+        let delay_ns = nanoseconds(config.processor.query_metrics_delay);
         let until_ns = now_ns.saturating_sub(delay_ns.saturating_add(APPEND_TIME_NS));
-        let interval_ns = nanoseconds(config.registry.collection_interval);
+        let interval_ns = nanoseconds(config.collection_interval);
         let Some(from_ns) = spans.evaluated_until_ns() else {
             // The first period begins now: older spans may be from a time without query metrics.
             note_evaluated(&tenant, &spans, until_ns);

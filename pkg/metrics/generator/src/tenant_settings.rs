@@ -81,7 +81,7 @@ fn protecting(endpoint: &EndpointConfig, label: &str) -> EndpointConfig {
 
 /// Returns the limits of a tenant's registry according to its settings.
 pub fn limits(config: &TenantConfig) -> Limits {
-    Limits::from(&config.registry)
+    Limits::from(config)
 }
 
 /// Returns the limits of a helper's registry. The home applies those of the tenant.

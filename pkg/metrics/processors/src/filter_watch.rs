@@ -100,7 +100,7 @@ impl FilterWatch {
         state.follow(config);
         let age = |ms: i64| Duration::from_millis(now_ms.saturating_sub(ms).max(0).unsigned_abs());
         // The first push after a start or a change may have nothing but health checks.
-        let grace = config.registry.collection_interval.min(REPORT_PERIOD / 5);
+        let grace = config.collection_interval.min(REPORT_PERIOD / 5);
         let result = |kind| {
             let history = state.filters[kind];
             // Filters that have worked are not blamed for a quiet time, until the series of their spans have ended.
@@ -155,9 +155,9 @@ impl State {
 fn policies(config: &TenantConfig, kind: ProcessorKind) -> &[FilterPolicy] {
     match kind {
         _ if !config.processors.has_kind(kind) => &[],
-        ProcessorKind::SpanMetrics => &config.span_metrics.filter_policies,
-        ProcessorKind::ServiceGraphs => &config.service_graphs.filter_policies,
-        ProcessorKind::Requests => &config.requests.filter_policies,
+        ProcessorKind::SpanMetrics => &config.processor.span_metrics.filter_policies,
+        ProcessorKind::ServiceGraphs => &config.processor.service_graphs.filter_policies,
+        ProcessorKind::Requests => &config.processor.requests.filter_policies,
         ProcessorKind::HostInfo | ProcessorKind::LocalBlocks => &[],
     }
 }
@@ -195,11 +195,15 @@ mod tests {
         };
         for policy in policies {
             let [include, include_any, exclude] = policy.map(|name| name.map(side));
-            config.span_metrics.filter_policies.push(FilterPolicy {
-                include,
-                include_any,
-                exclude,
-            });
+            config
+                .processor
+                .span_metrics
+                .filter_policies
+                .push(FilterPolicy {
+                    include,
+                    include_any,
+                    exclude,
+                });
         }
         Arc::new(config)
     }

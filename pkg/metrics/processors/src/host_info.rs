@@ -31,7 +31,7 @@ impl HostInfo {
         if !config.processors.contains(Processor::HostInfo) {
             return None;
         }
-        let identifiers = &config.host_info.host_identifiers;
+        let identifiers = &config.processor.host_info.host_identifiers;
         let limits = LabelLimits::new(&config.registry);
         Some(Self {
             settings_key: key_of_settings(&(identifiers, limits)),
@@ -39,8 +39,8 @@ impl HostInfo {
                 .iter()
                 .map(|key| (key.clone(), wanted.want(key)))
                 .collect(),
-            metric_name: config.host_info.metric_name.clone(),
-            environment: Environment::new(&config.registry, wanted),
+            metric_name: config.processor.host_info.metric_name.clone(),
+            environment: Environment::new(config, wanted),
             limits,
             hasher: KeyHasher::new(),
         })
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn hosts_named_by_what_is_no_identifier_any_more_cannot_come() {
         let mut config = config();
-        config.host_info.host_identifiers = vec!["host.id".to_owned()];
+        config.processor.host_info.host_identifiers = vec!["host.id".to_owned()];
         let host_info = HostInfo::new(&config, &mut WantedKeys::default()).unwrap();
         for (source, want) in [("host.id", true), ("k8s.node.name", false)] {
             let mut labels = LabelSetBuf::new();
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn metric_has_the_name_of_the_settings_and_only_if_wanted() {
         let mut config = config();
-        config.host_info.metric_name = "hosts".to_owned();
+        config.processor.host_info.metric_name = "hosts".to_owned();
         let mut wanted = WantedKeys::default();
         let host_info = HostInfo::new(&config, &mut wanted).unwrap();
         let names: Vec<_> = host_info

@@ -228,10 +228,8 @@ mod tests {
                 "(service|job|instance|le|__name__|acme.tenant|spanmill.instance)[.{\"\\\\\n ]?",
             ]
         ) {
-            let registry = RegistryConfig {
-                inject_tenant_id_as: "acme_tenant".to_owned(),
-                ..RegistryConfig::default()
-            };
+            let mut registry = RegistryConfig::default();
+            registry.inject_tenant_id_as = "acme_tenant".to_owned();
             let reserved = ReservedNames::new(&OWN, &registry);
             let name = label_name(&attribute, &reserved, LIMITS);
             let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';

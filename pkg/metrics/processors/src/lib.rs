@@ -125,7 +125,9 @@ impl Processors {
         let host_info = HostInfo::new(config, &mut wanted);
         let requests = Requests::new(config, &mut wanted);
         let classifies = span_metrics.is_some() || requests.is_some();
-        let graphs = service_graphs.as_ref().map(|_| &config.service_graphs);
+        let graphs = service_graphs
+            .as_ref()
+            .map(|_| &config.processor.service_graphs);
         Self {
             status_keys: StatusKeys::new(classifies, graphs, &mut wanted),
             wanted,
@@ -354,9 +356,9 @@ mod tests {
             Processor::ServiceGraphs,
             Processor::HostInfo,
         ]);
-        all.span_metrics.calls_dimensions = vec!["http.route".to_owned()];
-        all.span_metrics.events.enabled = true;
-        all.span_metrics.enable_target_info = true;
+        all.processor.span_metrics.calls_dimensions = vec!["http.route".to_owned()];
+        all.processor.span_metrics.events.enabled = true;
+        all.processor.span_metrics.enable_target_info = true;
         let configs = [with(&[]), with(&[Processor::SpanMetrics]), all];
         let hashes = configs.map(|config| Processors::new(&config).labelling_hash());
         assert_eq!(

@@ -45,7 +45,7 @@ impl QueryCounters {
         now_ms: i64,
     ) -> Self {
         let has_spans = config.processors.contains(Processor::LocalBlocks);
-        let queries = config.queries.iter().filter(|_| has_spans);
+        let queries = config.processor.queries.iter().filter(|_| has_spans);
         let before = before.map_or(&[][..], |before| &before.counters);
         let mut counters = Vec::new();
         for setting in queries {

@@ -147,7 +147,7 @@ impl ServiceGraphs {
         if !config.processors.iter().any(Processor::makes_edges) {
             return None;
         }
-        let settings = &config.service_graphs;
+        let settings = &config.processor.service_graphs;
         let limits = LabelLimits::new(&config.registry);
         let span_names = settings.span_name_labels.clone();
         let mut own = INTRINSIC_LABELS.to_vec();
@@ -170,13 +170,12 @@ impl ServiceGraphs {
                 server_label: label(&format!("server_{name}")),
             })
             .collect();
-        let environment = Environment::new(&config.registry, wanted);
+        let environment = Environment::new(config, wanted);
         let peers = Peers::new(settings, wanted);
         let mut unknown_server_name = settings.unknown_server_name.clone();
         let unknown_node = (settings.count_unpaired_calls && !unknown_server_name.is_empty())
             .then(|| SideLabels::of_node(&std::mem::take(&mut unknown_server_name)));
-        let sanitizes_names =
-            config.registry.span_name_sanitization == SpanNameSanitization::Enabled;
+        let sanitizes_names = config.span_name_sanitization == SpanNameSanitization::Enabled;
         let names = (&span_names, sanitizes_names);
         let has_prefix = settings.enable_client_server_prefix;
         let has_virtual_node_label = settings.enable_virtual_node_label;

@@ -52,7 +52,7 @@ mod tests {
                 processors: [Processor::SpanMetrics].into(),
                 ..TenantConfig::default()
             };
-            config.registry.span_name_sanitization = sanitization;
+            config.span_name_sanitization = sanitization;
             Arc::new(config)
         };
         let are_shared =

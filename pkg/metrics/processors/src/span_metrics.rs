@@ -67,7 +67,7 @@ impl SpanMetrics {
     pub fn new(config: &TenantConfig, wanted: &mut WantedKeys) -> Option<Self> {
         let has = |processor| config.processors.contains(processor);
         let all = has(Processor::SpanMetrics);
-        let settings = &config.span_metrics;
+        let settings = &config.processor.span_metrics;
         let mut metrics = Subprocessors {
             count: all || has(Processor::SpanMetricsCount),
             latency: all || has(Processor::SpanMetricsLatency),
@@ -77,7 +77,7 @@ impl SpanMetrics {
         if !(metrics.count || metrics.latency || metrics.size) {
             return None;
         }
-        let mut compile = |further| Dimensions::new(settings, further, &config.registry, wanted);
+        let mut compile = |further| Dimensions::new(settings, further, config, wanted);
         let further = match metrics.latency || metrics.size {
             true => &settings.histogram_dimensions,
             false => &settings.calls_dimensions,
@@ -100,7 +100,7 @@ impl SpanMetrics {
         if calls.is_some() {
             schema = schema.counted_elsewhere();
         }
-        let sanitization = config.registry.span_name_sanitization;
+        let sanitization = config.span_name_sanitization;
         Some(Self {
             filter: SpanFilter::new(&settings.filter_policies, wanted),
             multiplier: SpanMultiplier::new(
@@ -117,7 +117,7 @@ impl SpanMetrics {
             }),
             target_info: settings
                 .enable_target_info
-                .then(|| TargetInfo::new(settings, &config.registry)),
+                .then(|| TargetInfo::new(settings, config)),
             calls,
             events,
             metrics,
@@ -230,7 +230,7 @@ impl SpanMetrics {
         span: &Span<'_>,
         values: Values<'_, '_>,
     ) -> Vec<Rule> {
-        let settings = &config.span_metrics;
+        let settings = &config.processor.span_metrics;
         let policies = &settings.filter_policies;
         let mut rules = self.filter.explain(policies, span, values);
         if !self.filter.admits(span, values, &mut FilterMemo::default()) {

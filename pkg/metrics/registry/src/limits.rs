@@ -8,7 +8,7 @@ mod shares;
 mod totals;
 
 use model::LabelSetBuf;
-use tenant_config::{LimiterType, RegistryConfig};
+use tenant_config::{LimiterType, TenantConfig};
 
 use self::label_limiter::LabelLimiter;
 pub use self::label_limiter::{LABEL_OVERFLOW, LabelStats};
@@ -104,8 +104,8 @@ pub(crate) struct Limiter {
 #[derive(Debug, Default)]
 pub(crate) struct Rejected(Option<RecentCardinality>);
 
-impl From<&RegistryConfig> for Limits {
-    fn from(config: &RegistryConfig) -> Self {
+impl From<&TenantConfig> for Limits {
+    fn from(config: &TenantConfig) -> Self {
         let (max_active_series, max_active_entities) = match config.limiter_type {
             LimiterType::Series => (config.max_active_series, 0),
             LimiterType::Entity => (0, config.max_active_entities),
@@ -432,12 +432,12 @@ mod tests {
             (LimiterType::Series, (1, 0, 3)),
             (LimiterType::Entity, (0, 2, 3)),
         ] {
-            let limits = Limits::from(&RegistryConfig {
+            let limits = Limits::from(&TenantConfig {
                 limiter_type,
                 max_active_series: 1,
                 max_active_entities: 2,
                 max_cardinality_per_label: 3,
-                ..RegistryConfig::default()
+                ..TenantConfig::default()
             });
             let got = (
                 limits.max_active_series,

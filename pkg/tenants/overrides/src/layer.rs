@@ -276,7 +276,7 @@ pub(crate) fn document<'a>(
 /// Sets the author of a document's destinations, and gives the keys that `node` does not set the
 /// values of their presets.
 fn complete(mut document: OverridesDocument, node: &Node, author: &Author) -> OverridesDocument {
-    for endpoint in &mut document.metrics_generator.remote_write {
+    for endpoint in Arc::make_mut(&mut document.metrics_generator.remote_write) {
         endpoint.author = author.clone();
     }
     if let Some(block) = node.get("metrics_generator") {

@@ -57,8 +57,7 @@ pub use tenant_config::{
     DimensionMapping, EdgeSide, EndpointConfig, EventsConfig, FilterPolicy, HistogramMode,
     HistogramUnit, IngestionConfig, IntrinsicDimensions, LimiterType, LocalBlocksConfig, MatchType,
     MetricNames, PolicyAttribute, PolicyMatch, PolicyValue, Processor, ProcessorDocument,
-    Processors, QueryMetricConfig, RateStrategy, RegistryConfig, RegistryDocument,
-    RemoteWriteHeaders, ServiceGraphsConfig, SpanMetricsConfig, SpanNameSanitization, TenantConfig,
-    VirtualNodes,
+    Processors, QueryMetricConfig, RateStrategy, RegistryConfig, RemoteWriteHeaders,
+    ServiceGraphsConfig, SpanMetricsConfig, SpanNameSanitization, TenantConfig, VirtualNodes,
 };
 pub use user_document::{ChangedSetting, UserDocument};

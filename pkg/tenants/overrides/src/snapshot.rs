@@ -188,7 +188,7 @@ impl Snapshot {
         let mut document = merged(&Vec::from_iter(self.layers.named(tenant)))?;
         document.plan = self.layers.plan(tenant).unwrap_or_default().to_owned();
         if self.lacks_destinations(tenant) {
-            document.metrics_generator.remote_write.clear();
+            document.metrics_generator.remote_write = Arc::default();
             document.forwarders.clear();
         }
         Ok(document)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use settings::{Node, Place};
 
@@ -40,6 +41,11 @@ const KEYS: [&str; 11] = [
     "read",
     "storage",
 ];
+
+/// Decodes any value and drops it, so that it takes no memory and a change of it changes no settings.
+pub(crate) fn discard<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(), D::Error> {
+    Value::deserialize(deserializer).map(drop)
+}
 
 /// Removes the ignored keys from a document before it is shown.
 pub(crate) fn remove(document: &mut Value) {

@@ -1,7 +1,8 @@
 //! The types of the settings of one tenant, with their defaults and checks.
 //!
-//! Users write an [`OverridesDocument`], and other crates read a [`TenantConfig`]. The crate `overrides` merges and
-//! stores them.
+//! A setting is one field, with its description, its [`marks`] and its value in `Default`. Users write an
+//! [`OverridesDocument`], the crate `overrides` merges and stores such documents, and other crates read the
+//! result as a [`TenantConfig`].
 
 pub mod compatibility;
 pub mod cost_attribution;
@@ -18,16 +19,18 @@ pub mod registry;
 pub mod remote_write;
 pub mod requests;
 pub mod service_graphs;
+mod shared_list;
 pub mod span_metrics;
 pub mod validate_tenant;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use self::host_info::HostInfoConfig;
-use crate::overrides_document::OverridesDocument;
+use crate::marks::{empty_inherits, tenants_may_set};
+use crate::registry::COLLECTION_INTERVAL;
 
 pub use api::processors::{Processor, Processors};
 
@@ -36,7 +39,7 @@ pub use self::cost_attribution::CostAttributionConfig;
 pub use self::ingestion::{IngestionConfig, RateStrategy};
 pub use self::local_blocks::LocalBlocksConfig;
 pub use self::metric_names::{HistogramUnit, MetricNames};
-pub use self::overrides_document::{ProcessorDocument, RegistryDocument};
+pub use self::overrides_document::{OverridesDocument, ProcessorDocument};
 pub use self::query_metrics::{CounterLabel, CounterQuery, QueryMetricConfig};
 pub use self::registry::{HistogramMode, LimiterType, RegistryConfig, SpanNameSanitization};
 pub use self::remote_write::allowed_addresses::AllowedAddresses;
@@ -49,56 +52,122 @@ pub use self::span_metrics::{
 };
 
 /// All settings that can differ per tenant.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+///
+/// This is the block `metrics_generator` as users write it, so one field declares a setting for users and
+/// for readers. The last fields are the keys beside that block. Serde skips them, and the conversion from an
+/// [`OverridesDocument`] fills them in.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(
+    rename = "GeneratorDocument",
+    description = "The `metrics_generator` block of a tenant's settings."
+)]
 pub struct TenantConfig {
-    /// The set of defaults that the other fields were resolved with. Default: accurate.
+    /// Set of defaults for `ingestion_time_range_slack` and service graphs. `tempo` gives the series
+    /// of Tempo's metrics-generator. A key that any layer sets takes precedence. Default: accurate.
     pub compatibility: Compatibility,
-    /// Processors that generate metrics from the tenant's spans. Default: none.
+    /// Processors that generate metrics from the tenant's spans. An empty list generates none.
+    /// Default: none.
+    #[schemars(with = "Vec<Processor>")]
+    #[schemars(transform = tenants_may_set)]
     pub processors: Processors,
-    /// The most processors that the tenant can get. `processors` has no others. Default: all.
+    /// The most processors that the tenant gets, whichever layer sets `processors`. A processor includes its
+    /// subprocessors. Tenants cannot set this themselves. Default: all.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Vec<Processor>>")]
     pub allowed_processors: Option<Processors>,
-    /// Settings of the tenant's series and how they are collected.
+    /// Settings of each processor.
+    pub processor: ProcessorDocument,
+    /// Settings of the tenant's series.
     pub registry: RegistryConfig,
-    /// Maximum difference between the end of a span and the current time, in either direction.
-    /// Default: 10m.
+    /// Interval at which samples are collected; at least 1s, and 0s inherits. Each active series
+    /// has one sample per interval. Default: 15s.
     #[serde(with = "settings::duration")]
+    #[schemars(with = "settings::duration::Text")]
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    pub collection_interval: Duration,
+    /// Maximum difference between the end of a span and the current time, in either direction.
+    /// Spans outside it are discarded. 0s inherits. Default: 10m; 30s with `compatibility: tempo`.
+    #[serde(with = "settings::duration")]
+    #[schemars(with = "settings::duration::Text")]
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub ingestion_time_range_slack: Duration,
-    /// Remote-write destinations. A list replaces the list of the weaker layer. Tenants with the
-    /// same list share it in memory. Default: none.
-    #[serde(serialize_with = "remote_write::as_list")]
+    /// Maximum number of active series, unless `limiter_type` is `entity`; 0 means no limit. If the
+    /// tenant has more, its least used label sets end at the next collection. Default: 0.
+    pub max_active_series: u64,
+    /// Maximum number of active label sets if `limiter_type` is `entity`; 0 means no limit. If the
+    /// tenant has more, the least used ones end at the next collection. Default: 0.
+    pub max_active_entities: u64,
+    /// Whether the limit applies to series or label sets. Default: series.
+    #[schemars(transform = empty_inherits)]
+    pub limiter_type: LimiterType,
+    /// Maximum number of values of one label. Further values are replaced. 0 means no limit.
+    /// Default: 0.
+    pub max_cardinality_per_label: u64,
+    /// Whether no samples are generated. Series are still counted, which shows how many there would
+    /// be. Default: false.
+    #[schemars(transform = tenants_may_set)]
+    pub disable_collection: bool,
+    /// Whether a planned stop ends all series with staleness markers, so that they begin at 0 after
+    /// the next start. Otherwise they continue. Default: false.
+    pub stale_on_shutdown: bool,
+    /// Type of the duration histograms. Default: classic.
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    pub generate_native_histograms: HistogramMode,
+    /// Maximum growth factor from one native-histogram bucket to the next, above 1; 0 inherits. The
+    /// next lower supported factor is used: 65536, 256, 16, 4, 2 and its repeated square roots down
+    /// to 1.0027. Default: 1.1, which gives 1.0905.
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    pub native_histogram_bucket_factor: f64,
+    /// Maximum number of buckets in a native histogram; 0 means no limit. A histogram that needs
+    /// more gets wider buckets until its next reset. Default: 100.
+    #[schemars(transform = tenants_may_set)]
+    pub native_histogram_max_bucket_number: u32,
+    /// Minimum time that a native histogram counts before it is reset to get its resolution back.
+    /// Only one with widened buckets is reset, right after a collection. Default: 15m.
+    #[serde(with = "settings::duration")]
+    #[schemars(with = "settings::duration::Text")]
+    #[schemars(transform = tenants_may_set)]
+    pub native_histogram_min_reset_duration: Duration,
+    /// Name of the exemplar label with the trace id. Default: `traceID`.
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    pub trace_id_label_name: String,
+    /// Whether variable parts of span names are replaced by `<_>`: numbers, UUIDs, hashes, tokens,
+    /// addresses and literals. Default: off.
+    #[schemars(transform = tenants_may_set)]
+    pub span_name_sanitization: SpanNameSanitization,
+    /// Whether series get the label `environment` from the resource attribute `deployment.environment.name` or
+    /// `deployment.environment`, and problems are judged for each environment. Default: false.
+    #[schemars(transform = tenants_may_set)]
+    pub separate_environments: bool,
+    /// Remote-write destinations of the tenant's samples. They replace all destinations of the
+    /// weaker layers. Default: none.
+    #[serde(with = "shared_list")]
+    #[schemars(with = "Vec<EndpointConfig>")]
     pub remote_write: Arc<[EndpointConfig]>,
     /// HTTP headers of the tenant's remote-write requests. They take precedence over the headers of
     /// a destination. Default: none.
     pub remote_write_headers: RemoteWriteHeaders,
-    /// Settings of span metrics.
-    pub span_metrics: SpanMetricsConfig,
-    /// Settings of service graphs.
-    pub service_graphs: ServiceGraphsConfig,
-    /// Settings of host info.
-    pub host_info: HostInfoConfig,
-    /// Settings of request metrics.
-    pub requests: RequestsConfig,
-    /// Settings of recent spans.
-    pub local_blocks: LocalBlocksConfig,
-    /// Counters that are calculated by TraceQL queries over recent spans. Default: none.
-    #[serde(serialize_with = "remote_write::as_list")]
-    pub queries: Arc<[QueryMetricConfig]>,
-    /// Time after the end of a span at which query metrics count it. Default: 30s.
-    #[serde(with = "settings::duration")]
-    pub query_metrics_delay: Duration,
-    /// Limits on the data that the tenant sends.
-    pub ingestion: IngestionConfig,
-    /// How the tenant's bytes and spans are broken down for billing.
-    pub cost_attribution: CostAttributionConfig,
-    /// Names of forwarders that also receive the tenant's spans. Default: none.
-    pub forwarders: Vec<String>,
     /// Number of generators in a cluster that handle the tenant's spans; 0 means all. Default: as few
     /// as its load requires.
     pub ring_size: Option<u64>,
     /// Id of the generator that writes the tenant's series whenever it is active. Default: the
     /// cluster chooses one.
     pub home_generator: String,
+    /// Queue in front of the generators. Has no effect, because there is none.
+    #[serde(skip_serializing, deserialize_with = "ignored_tempo_keys::discard")]
+    #[schemars(with = "serde_json::Value")]
+    pub forwarder: (),
+
+    /// [`OverridesDocument::ingestion`].
+    #[serde(skip)]
+    pub ingestion: IngestionConfig,
+    /// [`OverridesDocument::cost_attribution`].
+    #[serde(skip)]
+    pub cost_attribution: CostAttributionConfig,
+    /// [`OverridesDocument::forwarders`].
+    #[serde(skip)]
+    pub forwarders: Vec<String>,
 }
 
 impl TenantConfig {
@@ -111,24 +180,70 @@ impl TenantConfig {
     /// Returns the settings of all processors that make series, to compare them with others.
     pub fn series_settings(&self) -> impl PartialEq {
         (
-            &self.span_metrics,
-            &self.service_graphs,
-            &self.host_info,
-            &self.requests,
+            &self.processor.span_metrics,
+            &self.processor.service_graphs,
+            &self.processor.host_info,
+            &self.processor.requests,
         )
     }
 
     /// Returns the defaults with `compatibility: tempo`.
     pub fn tempo() -> Self {
-        let mut document = OverridesDocument::default();
-        document.metrics_generator.compatibility = Compatibility::Tempo;
-        document.metrics_generator.apply_presets(|_| false);
-        document.into()
+        let mut config = Self {
+            compatibility: Compatibility::Tempo,
+            ..Self::default()
+        };
+        config.apply_presets(|_| false);
+        config
+    }
+
+    /// Returns the JSON that the digest of the settings is computed from. It has all settings except
+    /// secrets and the values of external labels.
+    ///
+    /// # Errors
+    ///
+    /// If a value cannot be serialized.
+    pub fn digest_input(&self) -> serde_json::Result<String> {
+        let mut block = self.clone();
+        // External labels often name the node or its zone.
+        let labels = block.registry.external_labels.values_mut();
+        labels.for_each(String::clear);
+        let beside = (&self.ingestion, &self.cost_attribution, &self.forwarders);
+        serde_json::to_string(&(block, beside))
     }
 }
 
 impl Default for TenantConfig {
     fn default() -> Self {
-        OverridesDocument::default().into()
+        Self {
+            compatibility: Compatibility::default(),
+            processors: Processors::default(),
+            allowed_processors: None,
+            processor: ProcessorDocument::default(),
+            registry: RegistryConfig::default(),
+            collection_interval: COLLECTION_INTERVAL,
+            ingestion_time_range_slack: Compatibility::default().slack(),
+            max_active_series: 0,
+            max_active_entities: 0,
+            limiter_type: LimiterType::Series,
+            max_cardinality_per_label: 0,
+            disable_collection: false,
+            stale_on_shutdown: false,
+            generate_native_histograms: HistogramMode::Classic,
+            native_histogram_bucket_factor: 1.1,
+            native_histogram_max_bucket_number: 100,
+            native_histogram_min_reset_duration: Duration::from_secs(15 * 60),
+            trace_id_label_name: "traceID".to_owned(),
+            span_name_sanitization: SpanNameSanitization::Off,
+            separate_environments: false,
+            remote_write: Arc::default(),
+            remote_write_headers: RemoteWriteHeaders::default(),
+            ring_size: None,
+            home_generator: String::new(),
+            forwarder: (),
+            ingestion: IngestionConfig::default(),
+            cost_attribution: CostAttributionConfig::default(),
+            forwarders: Vec::new(),
+        }
     }
 }

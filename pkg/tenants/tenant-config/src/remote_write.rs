@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use settings::Secret;
 
 use self::allowed_addresses::AllowedAddresses;
@@ -323,14 +323,6 @@ impl EndpointConfig {
         found.extend(self.queue_config.without_effect());
         found
     }
-}
-
-/// Serializes a shared list as a list.
-pub(crate) fn as_list<T: Serialize, S: Serializer>(
-    list: &Arc<[T]>,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(list.iter())
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@ use settings::{Problem, duration};
 use crate::TenantConfig;
 use crate::metric_names::metric_name_problem;
 use crate::query_metrics::{MAX_QUERY_METRICS, QueryMetricConfig};
-use crate::registry::RegistryConfig;
 use crate::remote_write::relabel::{RelabelAction, RelabelConfig, is_label_name};
 use crate::remote_write::{headers, validate_list};
 use crate::span_metrics::{
@@ -41,8 +40,8 @@ const FIXED_SPAN_LABELS: [&str; 6] = [
 /// Returns all problems of one layer's settings.
 pub fn validate_tenant(config: &TenantConfig) -> Vec<Problem> {
     let mut problems = Found(Vec::new());
-    problems.registry(&config.registry);
-    problems.environment_label(&config.registry);
+    problems.registry(config);
+    problems.environment_label(config);
     problems.positive(
         "metrics_generator.ingestion_time_range_slack",
         config.ingestion_time_range_slack,
@@ -57,11 +56,11 @@ pub fn validate_tenant(config: &TenantConfig) -> Vec<Problem> {
         }
     }
 
-    problems.span_metrics("span_metrics", &config.span_metrics);
-    problems.span_metrics("requests", &config.requests.as_span_metrics());
+    problems.span_metrics("span_metrics", &config.processor.span_metrics);
+    problems.span_metrics("requests", &config.processor.requests.as_span_metrics());
 
     let path = "metrics_generator.processor.service_graphs";
-    let graphs = &config.service_graphs;
+    let graphs = &config.processor.service_graphs;
     problems.buckets(path, &graphs.histogram_buckets);
     problems.names(&format!("{path}.dimensions"), &graphs.dimensions);
     problems.filters(path, &graphs.filter_policies);
@@ -72,14 +71,14 @@ pub fn validate_tenant(config: &TenantConfig) -> Vec<Problem> {
     }
 
     let path = "metrics_generator.processor.host_info";
-    let identifiers = &config.host_info.host_identifiers;
+    let identifiers = &config.processor.host_info.host_identifiers;
     problems.attributes(&format!("{path}.host_identifiers"), identifiers);
-    if config.host_info.metric_name.is_empty() {
+    if config.processor.host_info.metric_name.is_empty() {
         problems.add(format!("{path}.metric_name"), "may not be empty");
     }
 
     let path = "metrics_generator.processor.local_blocks";
-    let local_blocks = &config.local_blocks;
+    let local_blocks = &config.processor.local_blocks;
     for (key, value) in [
         (
             "complete_block_timeout",
@@ -91,7 +90,7 @@ pub fn validate_tenant(config: &TenantConfig) -> Vec<Problem> {
     }
     let path = format!("{path}.excluded_attributes");
     problems.names(&path, &local_blocks.excluded_attributes);
-    problems.query_metrics(&config.queries);
+    problems.query_metrics(&config.processor.queries);
     problems.0
 }
 
@@ -99,7 +98,7 @@ pub fn validate_tenant(config: &TenantConfig) -> Vec<Problem> {
 /// and the processor may come from different layers.
 pub fn query_metrics_warning(config: &TenantConfig) -> Option<String> {
     let has_spans = config.processors.contains(Processor::LocalBlocks);
-    (!config.queries.is_empty() && !has_spans).then(|| {
+    (!config.processor.queries.is_empty() && !has_spans).then(|| {
         "processor.queries has no effect, because the processor local-blocks is not enabled"
             .to_owned()
     })
@@ -109,12 +108,12 @@ pub fn query_metrics_warning(config: &TenantConfig) -> Option<String> {
 /// the two durations may come from different layers.
 pub fn staleness_warning(config: &TenantConfig) -> Option<String> {
     let registry = &config.registry;
-    (registry.stale_duration < registry.collection_interval).then(|| {
+    (registry.stale_duration < config.collection_interval).then(|| {
         format!(
             "registry.stale_duration ({}) is shorter than collection_interval ({}): series without \
              new spans end before they are collected",
             duration::format(registry.stale_duration),
-            duration::format(registry.collection_interval)
+            duration::format(config.collection_interval)
         )
     })
 }
@@ -151,13 +150,14 @@ impl Found {
         self.0.push(Problem::new(path, message));
     }
 
-    fn registry(&mut self, registry: &RegistryConfig) {
-        if registry.collection_interval < MIN_COLLECTION_INTERVAL {
+    fn registry(&mut self, config: &TenantConfig) {
+        let registry = &config.registry;
+        if config.collection_interval < MIN_COLLECTION_INTERVAL {
             self.add(
                 "metrics_generator.collection_interval",
                 format!(
                     "{} is below the minimum of 1s",
-                    duration::format(registry.collection_interval)
+                    duration::format(config.collection_interval)
                 ),
             );
         }
@@ -185,9 +185,9 @@ impl Found {
         }
         self.label_name(
             "metrics_generator.trace_id_label_name".to_owned(),
-            &registry.trace_id_label_name,
+            &config.trace_id_label_name,
         );
-        let factor = registry.native_histogram_bucket_factor;
+        let factor = config.native_histogram_bucket_factor;
         if !(factor > 1.0 && factor.is_finite()) {
             self.add(
                 "metrics_generator.native_histogram_bucket_factor",
@@ -198,7 +198,8 @@ impl Found {
 
     /// Rejects settings that would keep an environment from having its own series, and so its own verdict. A label set
     /// with the value of an external label shares its series with the one that lacks the label.
-    fn environment_label(&mut self, registry: &RegistryConfig) {
+    fn environment_label(&mut self, config: &TenantConfig) {
+        let registry = &config.registry;
         let label = environments::LABEL;
         let conflicts = [
             (
@@ -222,7 +223,7 @@ impl Found {
             ),
         ];
         for (is_conflict, advice) in conflicts {
-            if is_conflict && registry.separate_environments {
+            if is_conflict && config.separate_environments {
                 self.add(
                     "metrics_generator.separate_environments",
                     format!("cannot add the label `{label}`; an operator must {advice}"),
@@ -454,7 +455,7 @@ mod tests {
         (registry.inject_tenant_id_as, registry.instance_label_name) = (label(), label());
         registry.max_label_name_length = 10;
         assert_eq!(validate_tenant(&config).len(), 0);
-        config.registry.separate_environments = true;
+        config.separate_environments = true;
         assert_eq!(validate_tenant(&config).len(), 4);
     }
 }

@@ -408,7 +408,7 @@ impl Recorded {
             *judged = source.registry.baseline(&tables(source), now_ms);
             for detector in environments.detectors().chain([rest]) {
                 detector.note_late_spans(late_spans, seconds);
-                detector.judge(source.config.service_graphs.wait.as_secs_f32());
+                detector.judge(source.config.processor.service_graphs.wait.as_secs_f32());
             }
         }
         if self.lacks_records {

@@ -156,7 +156,7 @@ fn limits(config: &TenantConfig) -> [(&'static str, i64); 3] {
     [
         (
             "metrics_generator_max_active_series",
-            config.registry.max_active_series,
+            config.max_active_series,
         ),
         ("ingestion_rate_limit_bytes", ingestion.rate_limit_bytes),
         ("ingestion_burst_size_bytes", ingestion.burst_size_bytes),

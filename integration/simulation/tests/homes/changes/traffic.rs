@@ -133,13 +133,15 @@ impl Burst {
 
 impl Truth {
     pub(super) fn note_settings(&mut self, config: &TenantConfig) {
-        self.has_limit |=
-            config.registry.max_active_series + config.registry.max_active_entities > 0;
+        self.has_limit |= config.max_active_series + config.max_active_entities > 0;
     }
 
     pub(super) fn add(&mut self, burst: Burst, config: &TenantConfig, now_ms: u64) {
         let has = |processor| config.processors.contains(processor);
-        let (of_spans, of_graphs) = (&config.span_metrics, &config.service_graphs);
+        let (of_spans, of_graphs) = (
+            &config.processor.span_metrics,
+            &config.processor.service_graphs,
+        );
         let weight = |key: &str, reads_tracestate| {
             if reads_tracestate || !key.is_empty() {
                 WEIGHT
@@ -164,8 +166,8 @@ impl Truth {
         );
         let counts = has(Processor::SpanMetrics) || has(Processor::SpanMetricsCount);
         let observes = has(Processor::SpanMetrics) || has(Processor::SpanMetricsLatency);
-        let histograms = config.registry.generate_native_histograms;
-        let of_requests = &config.requests;
+        let histograms = config.generate_native_histograms;
+        let of_requests = &config.processor.requests;
         let requests = weight(
             &of_requests.span_multiplier_key,
             of_requests.enable_tracestate_span_multiplier,

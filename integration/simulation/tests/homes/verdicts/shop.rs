@@ -135,12 +135,7 @@ impl Shop {
                 self.instance.push(&self.push_of(service, spans)).unwrap();
             }
             self.instance.expire_waiting_spans();
-            let interval = self
-                .instance
-                .config()
-                .registry
-                .collection_interval
-                .as_secs();
+            let interval = self.instance.config().collection_interval.as_secs();
             if (self.second + 4 * self.seed).is_multiple_of(interval) {
                 self.instance.collect();
             }

@@ -119,6 +119,7 @@ impl BlockStorage {
     pub fn retention(&self, tenant: &TenantId) -> Option<Duration> {
         self.overrides
             .for_tenant(tenant)
+            .processor
             .local_blocks
             .time_in_storage()
     }
@@ -127,6 +128,7 @@ impl BlockStorage {
     pub(crate) fn retention_for_expiry(&self, tenant: &TenantId) -> Duration {
         self.overrides
             .for_tenant(tenant)
+            .processor
             .local_blocks
             .longest_retention()
     }

@@ -199,7 +199,7 @@ impl SpanQueries {
     /// Returns how long the spans of a tenant stay on the disks of generators.
     pub(super) fn retention_on_disk(&self, tenant: &TenantId) -> Duration {
         let config = self.0.overrides.for_tenant(tenant);
-        config.local_blocks.complete_block_timeout
+        config.processor.local_blocks.complete_block_timeout
     }
 
     /// Returns whether a time is before all spans that are still stored.

@@ -108,7 +108,7 @@ async fn scrape_of_100_000_series_is_never_one_text() {
 async fn host_metric_of_any_name_is_written_as_the_scraper_takes_it() {
     let mut config = span_metrics();
     config.processors = Processors::from_iter([Processor::HostInfo]);
-    config.host_info.metric_name = "host.info".to_owned();
+    config.processor.host_info.metric_name = "host.info".to_owned();
     let harness = Harness::new(config);
     harness.push_spans(&[("host.id", "h")], vec![span("a")]);
     for (accept, content_type, name) in [

@@ -39,8 +39,8 @@ fn harness() -> Harness {
         processors: Processors::from_iter([Processor::SpanMetrics, Processor::ServiceGraphs]),
         ..TenantConfig::tempo()
     };
-    config.span_metrics.enable_target_info = true;
-    config.registry.generate_native_histograms = HistogramMode::Both;
+    config.processor.span_metrics.enable_target_info = true;
+    config.generate_native_histograms = HistogramMode::Both;
     Harness::new(config)
 }
 

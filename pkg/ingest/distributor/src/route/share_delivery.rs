@@ -233,7 +233,7 @@ impl<'a> ShareDelivery<'a> {
         } = self.context;
         let now_ms = dependencies.clock.unix_millis();
         let until_collection = |after: Duration| {
-            let interval = settings.registry.collection_interval;
+            let interval = settings.collection_interval;
             let arrives_ms = now_ms + after.as_millis() as i64;
             let collected_ms = next_collection_ms(&push.tenant, interval, arrives_ms);
             Duration::from_millis(collected_ms.abs_diff(now_ms))

@@ -184,7 +184,7 @@ impl Collector {
         let pushed_ms = self.take_first_push_ms(state);
         let ends = match kind {
             CollectionKind::Periodic => false,
-            CollectionKind::Last => source.config.registry.stale_on_shutdown,
+            CollectionKind::Last => source.config.stale_on_shutdown,
             CollectionKind::End | CollectionKind::Deletion => true,
         };
         let started = self
@@ -282,10 +282,10 @@ impl Collector {
         kind: CollectionKind,
     ) -> Output<'a> {
         let config = &source.config;
-        let trace_id_label = &config.registry.trace_id_label_name;
+        let trace_id_label = &config.trace_id_label_name;
         let is_held = kind != CollectionKind::Deletion;
         let target = match (is_held, &self.writer) {
-            _ if config.registry.disable_collection => Target::Nowhere,
+            _ if config.disable_collection => Target::Nowhere,
             (true, _) if !config.remote_write.is_empty() => {
                 let samples = HeldSamples::new(labels, trace_id_label, pushed_ms);
                 Target::Memory(Box::new(samples))

@@ -142,7 +142,7 @@ impl Inspection {
         let registry = Registry::new(limits, max_lanes);
         let mut recording = TenantConfig::clone(&tenant.config);
         // With these metrics, the updates contain the trace ids of spans that found no other side.
-        recording.service_graphs.enable_unpaired_metrics = true;
+        recording.processor.service_graphs.enable_unpaired_metrics = true;
         let mut pairing = recording.clone();
         let only = recording.processors.iter();
         pairing.processors = only.filter(|processor| processor.makes_edges()).collect();
@@ -181,7 +181,7 @@ impl Inspection {
     /// Returns the time at which the last recorded span has waited for long enough.
     pub(crate) fn ends_ms(&self) -> i64 {
         let wait = match self.aggregator.processors.service_graphs {
-            Some(_) => self.config.service_graphs.wait.as_millis(),
+            Some(_) => self.config.processor.service_graphs.wait.as_millis(),
             None => 0,
         };
         let wait = i64::try_from(wait).unwrap_or(i64::MAX).min(MAX_PAIRING_MS);

@@ -88,7 +88,7 @@ impl Shadow {
             let limits = Limits {
                 max_active_entities: MAX_LABEL_SETS,
                 max_active_series: MAX_SERIES,
-                ..Limits::from(&config.registry)
+                ..Limits::from(config)
             };
             let (config, registry) = (Arc::new(config.clone()), Registry::new(limits, max_lanes));
             Aggregator::new(tenant.identity.clone(), config, registry, now_ms)

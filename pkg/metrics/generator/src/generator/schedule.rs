@@ -291,7 +291,7 @@ impl Schedule {
     }
 
     fn next_time(&self, tenant: &TenantId, instance: &Instance, now_ms: i64) -> i64 {
-        let interval = instance.config().registry.collection_interval;
+        let interval = instance.config().collection_interval;
         let due_ms = next_collection_ms(tenant, interval, now_ms);
         match self.is_in_cluster {
             true => aligned(due_ms, interval, self.instances.len() as u64),

@@ -89,7 +89,7 @@ mod tests {
             processors: [Processor::ServiceGraphs].into(),
             ..TenantConfig::default()
         };
-        config.service_graphs.max_queues_and_databases = limit;
+        config.processor.service_graphs.max_queues_and_databases = limit;
         config
     }
 
@@ -179,7 +179,7 @@ mod tests {
             "replacement": "h2/X",
         }]);
         let mut config = limited(3);
-        config.service_graphs.relabel_configs = serde_json::from_value(rule).unwrap();
+        config.processor.service_graphs.relabel_configs = serde_json::from_value(rule).unwrap();
         home.update(&Overrides::fixed(config));
         assert_eq!(call(&home, "crm", "bcdez1"), "Xz");
         assert_eq!(call(&home, "mail", "a1"), "a");

@@ -114,7 +114,7 @@ impl SeriesHost<'_> {
     /// Ends a step: notes its progress, and sends withheld requests or asks for the write that they need.
     pub(super) fn update_spill(&mut self, machine: &Tenant, knows_home: bool) {
         let (homes, tenant) = (self.homes, self.tenant);
-        let interval = || homes.tenants.config_of(tenant).registry.collection_interval;
+        let interval = || homes.tenants.config_of(tenant).collection_interval;
         let send = homes.sender(tenant, self.series.state_bytes);
         let needs_change = self
             .spill

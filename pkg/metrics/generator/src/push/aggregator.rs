@@ -82,7 +82,8 @@ impl Aggregator {
         if !self.edge_rules().is_some_and(EdgeRules::bounds_nodes) {
             next.keep_existing_names(now_ms);
         }
-        if self.config.service_graphs.relabel_configs != next.config.service_graphs.relabel_configs
+        if self.config.processor.service_graphs.relabel_configs
+            != next.config.processor.service_graphs.relabel_configs
         {
             next.edges.rename_places_on_next_use();
         }

@@ -76,7 +76,7 @@ impl<'a> Scan<'a> {
 
     /// Returns the time of the first regular collection after `since`.
     fn collection_after(&self, tenant: &TenantId, since: Duration) -> Duration {
-        let interval = self.tenants.config_of(tenant).registry.collection_interval;
+        let interval = self.tenants.config_of(tenant).collection_interval;
         let since_ms =
             self.tenants.corrected_time().ms() - self.now.saturating_sub(since).as_millis() as i64;
         // Rounding must not put a cut before the collection that has made it.
@@ -98,7 +98,7 @@ pub(super) fn is_file_due(
     now: Duration,
 ) -> bool {
     let spill = &*tenant.spill;
-    let interval = tenants.config_of(tenant.id).registry.collection_interval;
+    let interval = tenants.config_of(tenant.id).collection_interval;
     let patience = match &spill.file {
         Some(file) if spans == 0 || file.needs_change() => return true,
         _ if spans == 0 => return false,

@@ -87,18 +87,21 @@ impl Tenants {
         bytes: usize,
     ) -> Option<Vec<Arc<FilterPattern>>> {
         let config = self.config_of(tenant);
-        let (spans, graphs) = (&config.span_metrics, &config.service_graphs);
+        let (spans, graphs) = (
+            &config.processor.span_metrics,
+            &config.processor.service_graphs,
+        );
         let mapped: usize = spans
             .dimension_mappings
             .iter()
-            .chain(&config.requests.dimension_mappings)
+            .chain(&config.processor.requests.dimension_mappings)
             .map(|mapping| mapping.source_labels.len())
             .sum();
         // Without filters and mappings no push is costly, so the instance need not be looked up.
         if mapped == 0
             && spans.filter_policies.is_empty()
             && graphs.filter_policies.is_empty()
-            && config.requests.filter_policies.is_empty()
+            && config.processor.requests.filter_policies.is_empty()
         {
             return None;
         }

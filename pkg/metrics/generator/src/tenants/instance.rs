@@ -334,7 +334,7 @@ impl Instance {
     /// Returns whether a planned stop saves the tenant's series, so that counters continue after the next
     /// start. With `stale_on_shutdown` it writes staleness markers instead, and counters begin at 0.
     pub(crate) fn is_saved_at_stop(&self) -> bool {
-        !self.config().registry.stale_on_shutdown
+        !self.config().stale_on_shutdown
     }
 
     fn snapshot_header(&self, labelling: u64) -> SnapshotHeader {
@@ -369,7 +369,7 @@ impl Instance {
             .activity
             .report(aggregator.series(), environment, detail, now_ms);
         self.activity.namespaces.assign(&mut report.services);
-        if !aggregator.config.registry.separate_environments {
+        if !aggregator.config.separate_environments {
             let seen = &self.activity.seen_environments;
             report.verdict.mixed_environments = seen.several(self.clock.unix_millis());
         }

@@ -51,7 +51,7 @@ impl Node {
             processors: Processors::from_iter([Processor::SpanMetrics]),
             ..TenantConfig::default()
         };
-        config.registry.span_name_sanitization = overrides::SpanNameSanitization::Enabled;
+        config.span_name_sanitization = overrides::SpanNameSanitization::Enabled;
         let generator = Generator::new(Dependencies {
             usage: Some(store.clone()),
             ..dependencies(config, clock)

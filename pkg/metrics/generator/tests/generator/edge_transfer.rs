@@ -122,7 +122,7 @@ fn only_graphs() -> TenantConfig {
         processors: Processors::from_iter([Processor::ServiceGraphs]),
         ..TenantConfig::tempo()
     };
-    config.service_graphs.span_multiplier_key = "ratio".to_owned();
+    config.processor.service_graphs.span_multiplier_key = "ratio".to_owned();
     config
 }
 
@@ -348,7 +348,7 @@ async fn reclaimed_spans_are_saved() {
     let start = || {
         let state = Some(directory.path().join("state"));
         let mut config = graphs();
-        config.service_graphs.filter_policies.clear();
+        config.processor.service_graphs.filter_policies.clear();
         let harness = Harness::start(config, true, state, clock.clone());
         harness.generator.restore().remove();
         harness

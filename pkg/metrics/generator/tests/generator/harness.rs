@@ -97,7 +97,7 @@ impl Harness {
                     &series.external_labels,
                 ),
                 external_labels: series.external_labels,
-                trace_id_label: target.config().registry.trace_id_label_name.clone(),
+                trace_id_label: target.config().trace_id_label_name.clone(),
                 has_created_lines: false,
             };
             let mut text = Vec::new();

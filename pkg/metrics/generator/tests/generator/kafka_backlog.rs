@@ -262,7 +262,7 @@ async fn direct_push_returns_a_tenant_to_the_wall_clock() {
 async fn query_metrics_count_the_backlog_evenly() {
     let mut world = World::after(60, |config| {
         config.processors = Processors::from([Processor::LocalBlocks]);
-        config.queries = [QueryMetricConfig {
+        config.processor.queries = [QueryMetricConfig {
             name: "served_total".to_owned(),
             query: "{ kind = server } | rate()".to_owned(),
         }]

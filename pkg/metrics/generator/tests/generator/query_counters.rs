@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{Push, TenantId};
-use overrides::{Processor, Processors, QueryMetricConfig, TenantConfig};
+use overrides::{Processor, ProcessorDocument, Processors, QueryMetricConfig, TenantConfig};
 use prost::Message as _;
 use proto::otlp::trace::{Span, Status};
 
@@ -17,7 +17,10 @@ fn harness(queries: &[(&str, &str)]) -> Harness {
     });
     Harness::new(TenantConfig {
         processors: Processors::from([Processor::LocalBlocks]),
-        queries: queries.collect::<Arc<[_]>>(),
+        processor: ProcessorDocument {
+            queries: queries.collect::<Arc<[_]>>(),
+            ..ProcessorDocument::default()
+        },
         ..TenantConfig::default()
     })
 }
@@ -93,8 +96,11 @@ async fn delay_decides_whether_a_late_span_counts() {
         };
         let harness = Harness::new(TenantConfig {
             processors: Processors::from([Processor::LocalBlocks]),
-            queries: [query].into(),
-            query_metrics_delay: Duration::from_secs(delay),
+            processor: ProcessorDocument {
+                queries: [query].into(),
+                query_metrics_delay: Duration::from_secs(delay),
+                ..ProcessorDocument::default()
+            },
             ..TenantConfig::default()
         });
         push(&harness, "shop", 1, NOW);

@@ -112,7 +112,7 @@ fn spans_are_stored_once_even_if_the_client_wants_no_metrics() {
 fn filter_keeps_server_spans_only_if_it_is_set() {
     for (is_on, stored) in [(false, 2), (true, 1)] {
         let harness = with(&[Processor::LocalBlocks], |config| {
-            config.local_blocks.filter_server_spans = is_on;
+            config.processor.local_blocks.filter_server_spans = is_on;
         });
         let spans = vec![span(1, 2, 0), span(2, 3, 0)];
         harness.push(push(spans, false)).unwrap();

@@ -160,9 +160,9 @@ fn everything() -> TenantConfig {
         ]),
         ..TenantConfig::tempo()
     };
-    config.span_metrics.enable_target_info = true;
-    config.service_graphs.enable_unpaired_metrics = true;
-    config.registry.generate_native_histograms = HistogramMode::Both;
+    config.processor.span_metrics.enable_target_info = true;
+    config.processor.service_graphs.enable_unpaired_metrics = true;
+    config.generate_native_histograms = HistogramMode::Both;
     config
 }
 
@@ -303,7 +303,7 @@ async fn settings_changed_during_a_restart_end_only_obsolete_series() {
     restarts.stop(first);
 
     // The buckets have changed. The counter of calls continues.
-    config.span_metrics.histogram_buckets = vec![1.0];
+    config.processor.span_metrics.histogram_buckets = vec![1.0];
     let second = restarts.start(&config);
     restarts.push(&second, "single-tenant", &["a", "a"]);
     let scrape = second.scrape().await;
@@ -313,7 +313,7 @@ async fn settings_changed_during_a_restart_end_only_obsolete_series() {
     restarts.stop(second);
 
     // A label was removed. Series that had it end after their last value.
-    config.span_metrics.intrinsic_dimensions.span_name = false;
+    config.processor.span_metrics.intrinsic_dimensions.span_name = false;
     let third = restarts.start(&config);
     restarts.push(&third, "single-tenant", &["a"]);
     restarts.pass(MINUTE);
@@ -328,8 +328,8 @@ async fn settings_changed_during_a_restart_end_only_obsolete_series() {
 async fn more_buckets_wait_until_the_limit_has_room_for_them() {
     let restarts = Restarts::new();
     let mut config = span_metrics();
-    config.registry.max_active_series = 1_000;
-    config.span_metrics.histogram_buckets = vec![1.0];
+    config.max_active_series = 1_000;
+    config.processor.span_metrics.histogram_buckets = vec![1.0];
     let first = restarts.start(&config);
     restarts.push(&first, "single-tenant", &["a", "b"]);
     restarts.stop(first);
@@ -339,14 +339,14 @@ async fn more_buckets_wait_until_the_limit_has_room_for_them() {
     };
 
     // Only one label set would fit.
-    config.span_metrics.histogram_buckets = (1..=600).map(f64::from).collect();
+    config.processor.span_metrics.histogram_buckets = (1..=600).map(f64::from).collect();
     let second = restarts.start(&config);
     restarts.push(&second, "single-tenant", &["a", "b"]);
     assert_eq!(second.all_calls().await, [2.0, 2.0]);
     assert_eq!(buckets(&second).await, 2 * 2);
     restarts.stop(second);
 
-    config.registry.max_active_series = 2_000;
+    config.max_active_series = 2_000;
     let third = restarts.start(&config);
     assert_eq!(third.all_calls().await, [2.0, 2.0]);
     assert_eq!(buckets(&third).await, 2 * 601);
@@ -356,7 +356,7 @@ async fn more_buckets_wait_until_the_limit_has_room_for_them() {
 async fn stale_on_shutdown_ends_all_series_and_saves_none() {
     let restarts = Restarts::new();
     let mut config = span_metrics();
-    config.registry.stale_on_shutdown = true;
+    config.stale_on_shutdown = true;
     let first = restarts.start(&config);
     restarts.push(&first, "single-tenant", &["a"]);
     restarts.pass(MINUTE);

@@ -30,7 +30,7 @@ pub(crate) fn graphs(change: impl FnOnce(&mut ServiceGraphsConfig)) -> Harness {
         processors: Processors::from_iter([Processor::ServiceGraphs]),
         ..TenantConfig::tempo()
     };
-    change(&mut config.service_graphs);
+    change(&mut config.processor.service_graphs);
     Harness::with(config, false)
 }
 

@@ -48,7 +48,7 @@ fn policy(key: &str, match_type: MatchType, value: &str) -> PolicyMatch {
 fn configs() -> Vec<(&'static str, TenantConfig)> {
     let plain = config();
     let mut labels = config();
-    let span_metrics = &mut labels.span_metrics;
+    let span_metrics = &mut labels.processor.span_metrics;
     span_metrics.dimensions = ["http.method", "db.name", "service", "1st"]
         .map(str::to_owned)
         .into();
@@ -63,11 +63,11 @@ fn configs() -> Vec<(&'static str, TenantConfig)> {
     span_metrics.span_multiplier_key = "ratio".to_owned();
     labels.registry.external_labels = [("zone".to_owned(), "a".to_owned())].into();
     labels.registry.max_label_value_length = 12;
-    labels.registry.span_name_sanitization = SpanNameSanitization::Enabled;
-    labels.service_graphs.dimensions = vec!["http.method".to_owned()];
-    labels.service_graphs.enable_client_server_prefix = true;
+    labels.span_name_sanitization = SpanNameSanitization::Enabled;
+    labels.processor.service_graphs.dimensions = vec!["http.method".to_owned()];
+    labels.processor.service_graphs.enable_client_server_prefix = true;
     let mut filters = config();
-    filters.span_metrics.filter_policies = vec![
+    filters.processor.span_metrics.filter_policies = vec![
         FilterPolicy {
             include_any: None,
             include: Some(policy("kind", MatchType::Regex, "CLIENT|SERVER")),
@@ -79,26 +79,27 @@ fn configs() -> Vec<(&'static str, TenantConfig)> {
             exclude: None,
         },
     ];
-    filters.service_graphs.filter_policies = vec![FilterPolicy {
+    filters.processor.service_graphs.filter_policies = vec![FilterPolicy {
         include_any: None,
         include: None,
         exclude: Some(policy("status", MatchType::Strict, "STATUS_CODE_ERROR")),
     }];
-    filters.service_graphs.enable_virtual_node_label = true;
+    filters.processor.service_graphs.enable_virtual_node_label = true;
     let mut bridged = config();
-    bridged.service_graphs.bridge_internal_spans = true;
-    bridged.service_graphs.database_wait_for_server = true;
-    bridged.service_graphs.enable_unpaired_metrics = true;
+    bridged.processor.service_graphs.bridge_internal_spans = true;
+    bridged.processor.service_graphs.database_wait_for_server = true;
+    bridged.processor.service_graphs.enable_unpaired_metrics = true;
     let mut linked = config();
-    linked.service_graphs.use_span_links = true;
+    linked.processor.service_graphs.use_span_links = true;
     linked
+        .processor
         .service_graphs
         .enable_messaging_system_latency_histogram = true;
     let mut limited = config();
-    limited.registry.max_active_series = 120;
+    limited.max_active_series = 120;
     let mut full = config();
-    full.service_graphs.max_items = 2;
-    full.service_graphs.enable_unpaired_metrics = true;
+    full.processor.service_graphs.max_items = 2;
+    full.processor.service_graphs.enable_unpaired_metrics = true;
     let mut one = config();
     one.processors = Processors::from([Processor::SpanMetricsCount]);
     vec![
@@ -211,7 +212,7 @@ async fn agree(what: &str, config: &TenantConfig, bytes: &[u8]) {
     // The order of updates decides which label sets a limit rejects. It differs: explanations
     // process each span separately, and a generator applies all spans of a request to one processor
     // after the other.
-    let is_limited = config.registry.max_active_series > 0 || config.service_graphs.max_items < 9;
+    let is_limited = config.max_active_series > 0 || config.processor.service_graphs.max_items < 9;
     // The generator learns that a service shares ids with its callers from one request, and uses it
     // for the following ones.
     let pushes = match is_limited || shares_ids(&pushed) {
@@ -394,7 +395,7 @@ fn the_clause_that_decides_and_the_limits_that_are_reached_are_named() {
     );
     let mut limited = config();
     limited.processors = Processors::from([Processor::SpanMetricsCount]);
-    limited.registry.max_active_series = 6;
+    limited.max_active_series = 6;
     let reached_limits = findings(&explained(&limited, &bytes), "limit");
     let reached = "limit of active series: reached: the span is counted in an overflow series";
     assert_eq!(reached_limits, [vec![], vec![], vec![reached.to_owned()]]);

@@ -127,10 +127,10 @@ async fn span_gives_calls_latency_and_size() {
 #[tokio::test]
 async fn dimensions_come_from_the_resource_before_the_span() {
     let mut config = span_metrics();
-    config.span_metrics.dimensions = ["both", "http.method", "service", "missing"]
+    config.processor.span_metrics.dimensions = ["both", "http.method", "service", "missing"]
         .map(str::to_owned)
         .to_vec();
-    config.span_metrics.dimension_mappings = vec![DimensionMapping {
+    config.processor.span_metrics.dimension_mappings = vec![DimensionMapping {
         name: "route".to_owned(),
         source_labels: ["http.method", "none", "both"].map(str::to_owned).to_vec(),
         join: "/".to_owned(),
@@ -154,7 +154,7 @@ async fn dimensions_come_from_the_resource_before_the_span() {
 #[tokio::test]
 async fn mapping_takes_the_first_attribute_that_is_present() {
     let mut config = span_metrics();
-    config.span_metrics.dimension_mappings = vec![DimensionMapping {
+    config.processor.span_metrics.dimension_mappings = vec![DimensionMapping {
         name: "http_code".to_owned(),
         source_labels: ["http.response.status_code", "http.status_code"]
             .map(str::to_owned)
@@ -207,7 +207,7 @@ async fn name_and_version_of_the_scope_are_dimensions() {
         ..ScopeSpans::default()
     };
     let mut config = span_metrics();
-    config.span_metrics.dimensions = ["otel.scope.name", "otel.scope.version"]
+    config.processor.span_metrics.dimensions = ["otel.scope.name", "otel.scope.version"]
         .map(str::to_owned)
         .to_vec();
     let harness = Harness::new(config);
@@ -243,7 +243,7 @@ async fn name_and_version_of_the_scope_are_dimensions() {
 #[tokio::test]
 async fn different_lists_are_different_series() {
     let mut config = span_metrics();
-    config.span_metrics.dimensions = vec!["team".to_owned()];
+    config.processor.span_metrics.dimensions = vec!["team".to_owned()];
     let harness = Harness::new(config);
     let with = |teams: &[&str]| {
         let values = teams.iter().map(|team| text(team)).collect();
@@ -268,7 +268,7 @@ async fn different_lists_are_different_series() {
 async fn service_with_the_most_series_overflows_first() {
     let mut config = span_metrics();
     // A label set has a counter, a histogram with 17 series, and another counter. The reserve is 100.
-    config.registry.max_active_series = 10 * 19 + 100;
+    config.max_active_series = 10 * 19 + 100;
     let harness = Harness::new(config);
     let names = (0..50).map(|number| span(&format!("noisy {number}"), &[]));
     harness.push_spans(&[("service.name", "noisy")], names.collect());
@@ -324,7 +324,7 @@ async fn each_host_has_a_series_and_its_spans_are_counted() {
 #[tokio::test]
 async fn number_and_its_text_are_one_series() {
     let mut config = span_metrics();
-    config.span_metrics.dimensions = vec!["k".to_owned()];
+    config.processor.span_metrics.dimensions = vec!["k".to_owned()];
     let harness = Harness::new(config);
     let with = |value: Value| {
         let mut span = span("a", &[]);
@@ -383,8 +383,12 @@ async fn label_that_is_not_utf8_costs_only_its_span() {
 async fn long_labels_are_cut_between_characters_and_share_a_series() {
     let mut config = span_metrics();
     config.registry.max_label_value_length = 5;
-    config.span_metrics.intrinsic_dimensions.span_kind = false;
-    config.span_metrics.intrinsic_dimensions.status_code = false;
+    config.processor.span_metrics.intrinsic_dimensions.span_kind = false;
+    config
+        .processor
+        .span_metrics
+        .intrinsic_dimensions
+        .status_code = false;
     let harness = Harness::new(config);
     let spans = vec![
         span("abcd\u{e9}1", &[]),
@@ -399,8 +403,12 @@ async fn long_labels_are_cut_between_characters_and_share_a_series() {
 #[tokio::test]
 async fn status_and_its_message_are_labels_when_asked_for() {
     let mut config = span_metrics();
-    config.span_metrics.intrinsic_dimensions.status_message = true;
-    config.span_metrics.intrinsic_dimensions.span_kind = false;
+    config
+        .processor
+        .span_metrics
+        .intrinsic_dimensions
+        .status_message = true;
+    config.processor.span_metrics.intrinsic_dimensions.span_kind = false;
     let harness = Harness::new(config);
     let mut failed = span("a", &[]);
     failed.status = Some(Status {

@@ -47,7 +47,7 @@ async fn assert_edges(
         processors: Processors::from([Processor::ServiceGraphs]),
         ..TenantConfig::tempo()
     };
-    change(&mut config.service_graphs);
+    change(&mut config.processor.service_graphs);
     for spans in [spans.clone(), spans.iter().rev().cloned().collect()] {
         let (harness, _directory) = push_with_crashes(&config, spans.into_iter()).await;
         harness.expire();

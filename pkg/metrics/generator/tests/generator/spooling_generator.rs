@@ -78,7 +78,7 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(destination: &str) -> Self {
         Self::start(destination, Clock::manual(NOW), None, |config| {
-            config.registry.stale_on_shutdown = true
+            config.stale_on_shutdown = true
         })
     }
 

@@ -85,7 +85,7 @@ fn overview_has_received_and_discarded_spans() {
         ..TenantConfig::tempo()
     };
     // Half is the reserve, and the last free place is kept for another service.
-    config.registry.max_active_series = 8;
+    config.max_active_series = 8;
     let harness = Harness::new(config);
     assert!(harness.generator.overview(&acme()).is_none());
     let spans: Vec<_> = (0..5).map(|trace| span(trace, SERVER, NOW)).collect();

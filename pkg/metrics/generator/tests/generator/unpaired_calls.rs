@@ -23,7 +23,7 @@ fn config(change: impl FnOnce(&mut ServiceGraphsConfig)) -> TenantConfig {
         processors: Processors::from([Processor::ServiceGraphs]),
         ..TenantConfig::default()
     };
-    change(&mut config.service_graphs);
+    change(&mut config.processor.service_graphs);
     config
 }
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use api::environments::{ATTRIBUTES, LABEL};
 use otlp::{AnyValue, ResourceSpans};
 use registry::Schema;
-use tenant_config::RegistryConfig;
+use tenant_config::TenantConfig;
 
 use super::lane_key_encoding::write_raw;
 use super::{LabelLimits, LabelWriter};
@@ -16,7 +16,7 @@ use crate::attributes::{KeyIndex, Values, WantedKeys};
 pub(crate) struct Environment(Option<[KeyIndex; 2]>);
 
 impl Environment {
-    pub(crate) fn new(config: &RegistryConfig, wanted: &mut WantedKeys) -> Self {
+    pub(crate) fn new(config: &TenantConfig, wanted: &mut WantedKeys) -> Self {
         Self(
             config
                 .separate_environments

@@ -127,12 +127,15 @@ fn processors(has_queue_nodes: bool) -> Processors {
         processors: [Processor::ServiceGraphs].into(),
         ..TenantConfig::default()
     };
-    config.service_graphs.enable_messaging_system_nodes = has_queue_nodes;
+    config
+        .processor
+        .service_graphs
+        .enable_messaging_system_nodes = has_queue_nodes;
     with_filter(config)
 }
 
 fn with_filter(mut config: TenantConfig) -> Processors {
-    config.service_graphs.filter_policies = vec![FilterPolicy {
+    config.processor.service_graphs.filter_policies = vec![FilterPolicy {
         exclude: Some(PolicyMatch {
             match_type: MatchType::Strict,
             attributes: vec![PolicyAttribute {
@@ -421,7 +424,7 @@ fn recorded_edges_have_the_names_of_their_series() {
         processors: [Processor::ServiceGraphs].into(),
         ..TenantConfig::default()
     };
-    config.service_graphs.max_queues_and_databases = 1;
+    config.processor.service_graphs.max_queues_and_databases = 1;
     let mut run = Run::new(Box::leak(Box::new(Processors::new(&config))));
     run.store.record();
     let trace = Trace(Vec::from(["b", "c"].map(|host| Span {
@@ -505,7 +508,7 @@ fn excluded_call_takes_no_external_node_and_hides_its_late_server() {
         processors: [Processor::ServiceGraphs].into(),
         ..TenantConfig::default()
     };
-    config.service_graphs.max_external_nodes = 1;
+    config.processor.service_graphs.max_external_nodes = 1;
     let mut run = Run::new(Box::leak(Box::new(with_filter(config))));
     let call = |host, is_filtered| Span {
         host: Some(host),

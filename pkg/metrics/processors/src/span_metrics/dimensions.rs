@@ -3,7 +3,7 @@
 use model::LabelSetBuf;
 use otlp::{AnyValue, Span};
 use registry::{InvalidLabels, Metric, Schema};
-use tenant_config::{IntrinsicDimensions, RegistryConfig, SpanMetricsConfig, SpanNameSanitization};
+use tenant_config::{IntrinsicDimensions, SpanMetricsConfig, SpanNameSanitization, TenantConfig};
 
 use crate::attributes::{KeyIndex, Values, WantedKeys, WholeResource};
 use crate::labels::environment::Environment;
@@ -89,9 +89,10 @@ impl Dimensions {
     pub(super) fn new(
         settings: &SpanMetricsConfig,
         further: &[String],
-        registry: &RegistryConfig,
+        config: &TenantConfig,
         wanted: &mut WantedKeys,
     ) -> Self {
+        let registry = &config.registry;
         let limits = LabelLimits::new(registry);
         let reserved = ReservedNames::new(&intrinsic_labels(settings), registry);
         let label = |name: &str| label_name(name, &reserved, limits);
@@ -101,7 +102,7 @@ impl Dimensions {
             .is_some_and(|rules| rules.reads_resource);
         Self {
             intrinsic: settings.intrinsic_labels(),
-            name_sanitization: registry.span_name_sanitization,
+            name_sanitization: config.span_name_sanitization,
             service_name: wanted.want("service.name"),
             service_label: settings.service_label.clone(),
             span_name_label: settings.span_name_label.clone(),
@@ -134,7 +135,7 @@ impl Dimensions {
                     },
                 })
                 .collect(),
-            environment: Environment::new(registry, wanted),
+            environment: Environment::new(config, wanted),
             target: (settings.enable_target_info || settings.enable_job_label)
                 .then(|| Target::new(wanted, settings.has_instance_label())),
             relabelling,

@@ -7,12 +7,12 @@ use tenant_config::{HistogramUnit, TenantConfig};
 use crate::histogram_kind::histogram_kind;
 
 pub(super) fn calls_metric(config: &TenantConfig) -> Metric {
-    let name = &config.span_metrics.calls_metric_name;
+    let name = &config.processor.span_metrics.calls_metric_name;
     counter(config, name, "Spans, each counted with its weight")
 }
 
 pub(super) fn events_metric(config: &TenantConfig) -> Metric {
-    let name = &config.span_metrics.events_metric_name;
+    let name = &config.processor.span_metrics.events_metric_name;
     counter(
         config,
         name,
@@ -28,7 +28,7 @@ pub(super) fn size_metric(config: &TenantConfig) -> Metric {
 }
 
 pub(super) fn duration_metric(config: &TenantConfig) -> Metric {
-    let settings = &config.span_metrics;
+    let settings = &config.processor.span_metrics;
     Metric {
         name: settings.full_name(&settings.duration_metric_name),
         help: match settings.histogram_unit {
@@ -43,7 +43,7 @@ pub(super) fn duration_metric(config: &TenantConfig) -> Metric {
 
 fn counter(config: &TenantConfig, name: &str, help: &'static str) -> Metric {
     Metric {
-        name: config.span_metrics.full_name(name),
+        name: config.processor.span_metrics.full_name(name),
         help,
         unit: "",
         kind: MetricKind::Counter,

@@ -27,11 +27,9 @@ impl Requests {
         if !config.processors.contains(Processor::Requests) {
             return None;
         }
-        let config = TenantConfig {
-            processors: [Processor::SpanMetricsCount, Processor::SpanMetricsLatency].into(),
-            span_metrics: config.requests.as_span_metrics(),
-            ..config.clone()
-        };
+        let mut config = config.clone();
+        config.processors = [Processor::SpanMetricsCount, Processor::SpanMetricsLatency].into();
+        config.processor.span_metrics = config.processor.requests.as_span_metrics();
         let mut metrics = SpanMetrics::new(&config, wanted)?;
         let schema = metrics.dimensions.schema([
             Metric {
@@ -49,7 +47,7 @@ impl Requests {
             },
         ]);
         metrics.schema = schema.counting_failures_in(requests::FAILED);
-        if let Some(limit) = config.requests.max_exemplars_per_series {
+        if let Some(limit) = config.processor.requests.max_exemplars_per_series {
             metrics.schema = metrics.schema.limiting_exemplars(limit);
         }
         // It is state of one tenant, and tenants with equal settings share their processors.
@@ -59,7 +57,7 @@ impl Requests {
 
     /// Returns the settings that name its metrics and labels.
     pub fn settings(&self) -> &SpanMetricsConfig {
-        &self.config.span_metrics
+        &self.config.processor.span_metrics
     }
 
     /// Inserts the counter of failures between the calls and the duration of an update of span metrics.

@@ -3,7 +3,7 @@
 use model::LabelSetBuf;
 use otlp::{AnyValue, KeyValue, ResourceSpans, WireError};
 use registry::{InvalidLabels, KeyHasher, LaneKey, Metric, MetricKind, Schema, Update};
-use tenant_config::{RegistryConfig, SpanMetricsConfig};
+use tenant_config::{SpanMetricsConfig, TenantConfig};
 
 use super::dimensions::intrinsic_labels;
 use crate::labels::lane_key_encoding::key_of_settings;
@@ -47,16 +47,17 @@ struct Identity<'a> {
 const MAX_ATTRIBUTES: usize = 512;
 
 impl TargetInfo {
-    pub(super) fn new(settings: &SpanMetricsConfig, registry: &RegistryConfig) -> Self {
+    pub(super) fn new(settings: &SpanMetricsConfig, config: &TenantConfig) -> Self {
         let excluded = settings.target_info_excluded_dimensions.iter();
         let excluded: Vec<_> = excluded.map(|key| key.as_bytes().to_vec()).collect();
         let own = [&intrinsic_labels(settings)[..], &["job", "instance"]].concat();
+        let registry = &config.registry;
         let reserved = ReservedNames::new(&own, registry);
         let limits = LabelLimits::new(registry);
         Self {
             settings_key: key_of_settings(&(
                 settings.enable_instance_label,
-                registry.separate_environments,
+                config.separate_environments,
                 &settings.resource_metrics_key_attributes,
                 &excluded,
                 &settings.target_info_relabel_configs,
@@ -65,7 +66,7 @@ impl TargetInfo {
             )),
             name: settings.target_info_metric_name.clone(),
             has_instance: settings.has_instance_label(),
-            environment_label: registry
+            environment_label: config
                 .separate_environments
                 .then_some(api::environments::LABEL),
             included: settings.resource_metrics_key_attributes.clone(),

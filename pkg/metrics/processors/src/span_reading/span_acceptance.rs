@@ -81,7 +81,11 @@ impl StoredSpans {
         if !config.processors.contains(Processor::LocalBlocks) {
             return None;
         }
-        let retention = config.local_blocks.complete_block_timeout.as_nanos();
+        let retention = config
+            .processor
+            .local_blocks
+            .complete_block_timeout
+            .as_nanos();
         let retention = u64::try_from(retention).unwrap_or(u64::MAX);
         Some(Self {
             summary: PushSummary {
@@ -89,7 +93,7 @@ impl StoredSpans {
                 selection: Selection {
                     min_end_ns: now_ns.saturating_sub(retention),
                     max_end_ns: now_ns.saturating_add(retention),
-                    has_only_server_spans: config.local_blocks.filter_server_spans,
+                    has_only_server_spans: config.processor.local_blocks.filter_server_spans,
                 },
                 spans: 0,
                 first_start_ns: u64::MAX,

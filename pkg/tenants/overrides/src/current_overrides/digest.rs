@@ -57,12 +57,5 @@ fn part(tenant: &TenantId, tenant_hash: u64, default_hash: u64) -> u64 {
 }
 
 fn hash(config: &TenantConfig) -> u64 {
-    let mut config = config.clone();
-    // External labels often name the node or its zone.
-    config
-        .registry
-        .external_labels
-        .values_mut()
-        .for_each(String::clear);
-    xxh3_64(&serde_json::to_vec(&config).unwrap_or_default())
+    xxh3_64(config.digest_input().unwrap_or_default().as_bytes())
 }

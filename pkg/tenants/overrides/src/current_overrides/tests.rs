@@ -58,7 +58,7 @@ impl Harness {
     }
 
     fn limit(&self, id: &str) -> u64 {
-        self.get(id).registry.max_active_series
+        self.get(id).max_active_series
     }
 
     fn metric(&self, name: &str) -> String {
@@ -256,7 +256,7 @@ fn check_reports_invalid_entries_that_a_start_tolerates() {
         &Shutdown::new(),
     )
     .unwrap();
-    let limit = |id| overrides.for_tenant(&tenant(id)).registry.max_active_series;
+    let limit = |id| overrides.for_tenant(&tenant(id)).max_active_series;
     assert_eq!([limit("a"), limit("b")], [1, 2]);
 }
 
@@ -269,10 +269,7 @@ fn expands_environment_variables_in_the_runtime_file_only_with_the_flag() {
     sources.expand_env(true);
     let read = sources.read().unwrap();
     let snapshot = Snapshot::from_text(&sources, read.as_deref(), None).unwrap();
-    assert_eq!(
-        snapshot.for_tenant(&tenant("a")).registry.max_active_series,
-        5
-    );
+    assert_eq!(snapshot.for_tenant(&tenant("a")).max_active_series, 5);
     sources.expand_env(false);
     assert!(
         sources

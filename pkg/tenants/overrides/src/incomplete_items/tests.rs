@@ -52,7 +52,7 @@ fn forall_filters_a_gap_is_reported_and_widens_nothing() {
         let (config, warnings) = load(&block).unwrap();
         assert_eq!(warnings.is_empty(), written == complete, "{written}");
 
-        let in_force = &config.span_metrics.filter_policies;
+        let in_force = &config.processor.span_metrics.filter_policies;
         let [without_conditions, without_policies] = [&written, &complete].map(|text| {
             settings::decode::<Vec<FilterPolicy>>(&settings::read_str("", text).unwrap()).unwrap()
         });

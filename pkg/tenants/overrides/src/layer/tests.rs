@@ -50,10 +50,10 @@ fn setting_one_key_keeps_the_others_of_lower_layers() {
         processors: Processors::from([Processor::SpanMetrics]),
         ..TenantConfig::default()
     };
-    want.registry.collection_interval = Duration::from_secs(5);
+    want.collection_interval = Duration::from_secs(5);
     want.registry.stale_duration = Duration::from_secs(600);
-    want.registry.max_active_series = 1000;
-    want.span_metrics.dimensions = vec!["a".to_owned()];
+    want.max_active_series = 1000;
+    want.processor.span_metrics.dimensions = vec!["a".to_owned()];
     assert_eq!(config, want);
 }
 
@@ -155,8 +155,8 @@ fn lists_replace_and_maps_merge() {
         ),
     ]);
     assert_eq!(config.processors, Processors::from([Processor::HostInfo]));
-    assert_eq!(config.span_metrics.dimensions, ["z"]);
-    let intrinsic = config.span_metrics.intrinsic_dimensions;
+    assert_eq!(config.processor.span_metrics.dimensions, ["z"]);
+    let intrinsic = config.processor.span_metrics.intrinsic_dimensions;
     assert!(!intrinsic.service && !intrinsic.span_kind && intrinsic.span_name);
     let headers: Vec<_> = config
         .remote_write_headers
@@ -174,8 +174,10 @@ fn null_restores_the_built_in_default() {
         layer("metrics_generator: {max_active_series: ~, collection_interval: , processor: ~}"),
         layer("metrics_generator: {trace_id_label_name: ''}"),
     ]);
-    let mut want = TenantConfig::default();
-    want.registry.trace_id_label_name = "id".to_owned();
+    let want = TenantConfig {
+        trace_id_label_name: "id".to_owned(),
+        ..TenantConfig::default()
+    };
     assert_eq!(config, want);
 }
 
@@ -216,18 +218,15 @@ metrics_generator:
     let want = resolved(&layers);
     layers.push(empty);
     assert_eq!(resolved(&layers), want);
-    assert_eq!(want.registry.collection_interval, Duration::from_secs(5));
+    assert_eq!(want.collection_interval, Duration::from_secs(5));
     assert_eq!(want.ingestion_time_range_slack, Duration::from_secs(60));
-    assert_eq!(want.registry.limiter_type, LimiterType::Entity);
-    assert_eq!(
-        want.registry.generate_native_histograms,
-        HistogramMode::Both
-    );
+    assert_eq!(want.limiter_type, LimiterType::Entity);
+    assert_eq!(want.generate_native_histograms, HistogramMode::Both);
 
     let limit = [layer("metrics_generator: {max_active_series: 5}")];
     let mut layers = limit.to_vec();
     layers.push(layer("metrics_generator: {max_active_series: 0}"));
-    assert_eq!(resolved(&layers).registry.max_active_series, 0);
+    assert_eq!(resolved(&layers).max_active_series, 0);
 }
 
 #[test]
@@ -241,16 +240,19 @@ fn aliases_set_the_same_key() {
         ),
         layer("metrics_generator: {registry: {collection_interval: 30s}}"),
     ]);
-    assert_eq!(config.span_metrics.dimension_mappings.len(), 1);
-    assert_eq!(config.span_metrics.dimension_mappings[0].name, "c");
-    assert_eq!(config.host_info.host_identifiers, ["x"]);
-    assert_eq!(config.registry.collection_interval, Duration::from_secs(30));
+    assert_eq!(config.processor.span_metrics.dimension_mappings.len(), 1);
+    assert_eq!(
+        config.processor.span_metrics.dimension_mappings[0].name,
+        "c"
+    );
+    assert_eq!(config.processor.host_info.host_identifiers, ["x"]);
+    assert_eq!(config.collection_interval, Duration::from_secs(30));
 }
 
 #[test]
 fn off_and_empty_text_disable_sanitization() {
     let enabled = layer("metrics_generator: {span_name_sanitization: enabled}");
-    let of = |layers: &[Layer]| resolved(layers).registry.span_name_sanitization;
+    let of = |layers: &[Layer]| resolved(layers).span_name_sanitization;
     assert_eq!(of(&[]), SpanNameSanitization::Off);
     assert_eq!(
         of(std::slice::from_ref(&enabled)),
@@ -342,20 +344,17 @@ metrics_generator:
     let registry = &config.registry;
     assert_eq!(
         (
-            registry.max_active_series,
-            registry.max_active_entities,
-            registry.max_cardinality_per_label
+            config.max_active_series,
+            config.max_active_entities,
+            config.max_cardinality_per_label
         ),
         (10, 11, 12)
     );
+    assert_eq!(config.span_name_sanitization, SpanNameSanitization::DryRun);
+    assert!(config.disable_collection && config.stale_on_shutdown);
+    assert_eq!(config.native_histogram_max_bucket_number, 14);
     assert_eq!(
-        registry.span_name_sanitization,
-        SpanNameSanitization::DryRun
-    );
-    assert!(registry.disable_collection && registry.stale_on_shutdown);
-    assert_eq!(registry.native_histogram_max_bucket_number, 14);
-    assert_eq!(
-        registry.native_histogram_min_reset_duration,
+        config.native_histogram_min_reset_duration,
         Duration::from_secs(15)
     );
     assert_eq!(
@@ -370,7 +369,7 @@ metrics_generator:
         (18, 19)
     );
     assert_eq!(registry.instance_label_name, "__metrics_gen_instance");
-    let graphs = &config.service_graphs;
+    let graphs = &config.processor.service_graphs;
     assert_eq!(
         (graphs.wait, graphs.max_items),
         (Duration::from_secs(20), 21)
@@ -384,13 +383,13 @@ metrics_generator:
         ..LocalBlocksConfig::default()
     };
     assert_eq!(
-        config.local_blocks.max_block_bytes,
+        config.processor.local_blocks.max_block_bytes,
         local_blocks.max_block_bytes
     );
     assert_eq!(
         LocalBlocksConfig {
             concurrency: serde_json::Value::Null,
-            ..config.local_blocks
+            ..config.processor.local_blocks
         },
         local_blocks
     );
@@ -425,22 +424,22 @@ proptest! {
                 KeyValue::Missing => {}
                 KeyValue::Null => {
                     text.push_str("  max_active_series:\n");
-                    want.registry.max_active_series = 0;
+                    want.max_active_series = 0;
                 }
                 KeyValue::Value(value) => {
                     text.push_str(&format!("  max_active_series: {value}\n"));
-                    want.registry.max_active_series = value;
+                    want.max_active_series = value;
                 }
             }
             match interval {
                 KeyValue::Missing | KeyValue::Value(0) => {}
                 KeyValue::Null => {
                     text.push_str("  collection_interval: null\n");
-                    want.registry.collection_interval = Duration::from_secs(15);
+                    want.collection_interval = Duration::from_secs(15);
                 }
                 KeyValue::Value(value) => {
                     text.push_str(&format!("  collection_interval: {value}s\n"));
-                    want.registry.collection_interval = Duration::from_secs(value);
+                    want.collection_interval = Duration::from_secs(value);
                 }
             }
             if matches!(interval, KeyValue::Value(0)) {

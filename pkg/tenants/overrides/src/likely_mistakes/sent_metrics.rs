@@ -49,7 +49,7 @@ impl Linter<'_> {
 
     /// Returns the names that series can have, whichever processors are on.
     fn metric_names(&self, config: &TenantConfig, protocol: ExportProtocol) -> Vec<String> {
-        let mut span_metrics = vec![SpanMetricsConfig::clone(&config.span_metrics)];
+        let mut span_metrics = vec![SpanMetricsConfig::clone(&config.processor.span_metrics)];
         if self.layer.is_shared {
             for metric_names in [MetricNames::Tempo, MetricNames::SpanmetricsConnector] {
                 let mut preset = SpanMetricsConfig {
@@ -73,7 +73,7 @@ impl Linter<'_> {
         }
         histograms.extend(FIXED_HISTOGRAMS.map(str::to_owned));
         let is_exact = !self.layer.is_shared && protocol == ExportProtocol::RemoteWrite;
-        let is_only = |mode| is_exact && config.registry.generate_native_histograms == mode;
+        let is_only = |mode| is_exact && config.generate_native_histograms == mode;
         for name in histograms
             .iter()
             .filter(|_| !is_only(HistogramMode::Native))
@@ -84,8 +84,14 @@ impl Linter<'_> {
             names.extend(histograms);
         }
         names.extend(FIXED_NAMES.map(str::to_owned));
-        names.push(config.host_info.metric_name.clone());
-        names.extend(config.queries.iter().map(|query| query.name.clone()));
+        names.push(config.processor.host_info.metric_name.clone());
+        names.extend(
+            config
+                .processor
+                .queries
+                .iter()
+                .map(|query| query.name.clone()),
+        );
         names
     }
 

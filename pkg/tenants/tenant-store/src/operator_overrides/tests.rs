@@ -123,10 +123,7 @@ impl Process {
         self.clock.set(hour * HOUR_NANOS);
         self.api.follower().layer.expire();
         let config = self.overrides.for_tenant(&acme());
-        (
-            config.registry.max_active_series,
-            config.registry.max_active_entities,
-        )
+        (config.max_active_series, config.max_active_entities)
     }
 
     async fn history(&self) -> Vec<api::overrides::HistoryEntry> {
@@ -239,7 +236,6 @@ async fn history_keeps_100_changes_of_each_layer() {
         process
             .overrides
             .for_tenant(&acme())
-            .registry
             .collection_interval
             .as_secs(),
         23

@@ -107,7 +107,7 @@ impl Process {
 
     fn interval(&self, id: &str) -> Duration {
         let config = self.overrides.for_tenant(&tenant(id));
-        config.registry.collection_interval
+        config.collection_interval
     }
 
     fn metric(&self, name: &str) -> String {
@@ -154,8 +154,8 @@ async fn user_overrides_have_the_highest_priority() {
     assert_eq!(changed.before, None);
 
     let config = process.overrides.for_tenant(&tenant("acme"));
-    assert_eq!(config.registry.collection_interval, seconds(30));
-    assert_eq!(config.registry.max_active_series, 9);
+    assert_eq!(config.collection_interval, seconds(30));
+    assert_eq!(config.max_active_series, 9);
     // Processors are combined, as in Tempo 2.10.
     let both = Processors::from([Processor::SpanMetrics, Processor::ServiceGraphs]);
     assert_eq!(config.processors, both);
@@ -413,7 +413,7 @@ async fn reload_of_the_runtime_file_keeps_user_overrides() {
     std::fs::write(host.runtime_file.path(), text).unwrap();
     let has_come = || {
         let config = process.overrides.for_tenant(&tenant("a"));
-        config.registry.max_active_series == 3
+        config.max_active_series == 3
     };
     while !has_come() {
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -50,7 +50,7 @@ impl Environments {
         since: &Baseline,
         now_ms: i64,
     ) -> bool {
-        let are_separate = source.config.registry.separate_environments;
+        let are_separate = source.config.separate_environments;
         let mut have_moved = are_separate != self.are_separate;
         if have_moved {
             *self = Self {

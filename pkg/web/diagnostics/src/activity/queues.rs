@@ -32,7 +32,7 @@ pub(super) fn find_queues(
         return names;
     }
     let columns = EdgeColumns::of(table.schema());
-    let observes_absent_side = source.config.service_graphs.observe_absent_side;
+    let observes_absent_side = source.config.processor.service_graphs.observe_absent_side;
     // The totals, so that an idle queue stays a queue.
     let totals = Baseline::default();
     source.registry.increases(table, &totals, now_ms, |row| {

@@ -142,7 +142,7 @@ pub(super) fn read_report(
         environment,
         registry,
         operations,
-        settings: &source.config.span_metrics,
+        settings: &source.config.processor.span_metrics,
         since,
         now_ms,
         since_ms: if since.at_ms() > 0 {
@@ -160,7 +160,7 @@ pub(super) fn read_report(
         name: name.to_owned(),
         ..ServiceDetail::default()
     });
-    let names = SpanMetricNames::of(&source.config.span_metrics);
+    let names = SpanMetricNames::of(&source.config.processor.span_metrics);
     if let Some(table) = source.spans {
         reader.read_spans(table, &names, detail.as_mut());
     }
@@ -201,8 +201,8 @@ pub(super) fn traced_requests(
 ) {
     // Only span metrics have separate exemplars for failures.
     let (table, settings) = match (source.spans, source.requests) {
-        (Some(table), _) => (table, &source.config.span_metrics),
-        (None, Some(table)) => (table, &source.config.requests.as_span_metrics()),
+        (Some(table), _) => (table, &source.config.processor.span_metrics),
+        (None, Some(table)) => (table, &source.config.processor.requests.as_span_metrics()),
         (None, None) => return,
     };
     let names = SpanMetricNames::of(settings);

@@ -25,7 +25,10 @@ pub(super) fn read(
         since_ms: since.at_ms(),
         until_ms: now_ms,
     });
-    let (spans, graphs) = (&source.config.span_metrics, &source.config.service_graphs);
+    let (spans, graphs) = (
+        &source.config.processor.span_metrics,
+        &source.config.processor.service_graphs,
+    );
     let mut reader = Reader {
         detector,
         smallest_count: f64::INFINITY,
@@ -51,7 +54,7 @@ pub(super) fn read(
         };
         source.registry.increases(table, since, now_ms, add);
     }
-    let requests = &source.config.requests;
+    let requests = &source.config.processor.requests;
     if let Some(table) = source.requests {
         let settings = requests.as_span_metrics();
         let names = SpanMetricNames::of(&settings);

@@ -55,7 +55,7 @@ pub(crate) static LIMITS: [Limit; 8] = [
         setting: LimitUse::SERIES,
         title: "Series",
         is_bytes: false,
-        applies: |config| matches!(config.registry.limiter_type, LimiterType::Series),
+        applies: |config| matches!(config.limiter_type, LimiterType::Series),
         used: |status| Some(status.series.active),
         value: |status, _| unless_zero(status.series.limit),
         check: |status, recent| series("series", status.series, reserve(status).series, recent),
@@ -65,7 +65,7 @@ pub(crate) static LIMITS: [Limit; 8] = [
         setting: "metrics_generator.max_active_entities",
         title: "Label combinations",
         is_bytes: false,
-        applies: |config| matches!(config.registry.limiter_type, LimiterType::Entity),
+        applies: |config| matches!(config.limiter_type, LimiterType::Entity),
         used: |status| Some(status.label_sets.active),
         value: |status, _| unless_zero(status.label_sets.limit),
         check: |status, recent| {
@@ -124,7 +124,13 @@ pub(crate) static LIMITS: [Limit; 8] = [
         value: |status, config| {
             // Each generator has the whole limit.
             let generators = status.nodes.len().max(1) as u64;
-            Some(config.service_graphs.max_items.saturating_mul(generators))
+            Some(
+                config
+                    .processor
+                    .service_graphs
+                    .max_items
+                    .saturating_mul(generators),
+            )
         },
         check: |_, recent| {
             let text =
@@ -139,11 +145,12 @@ pub(crate) static LIMITS: [Limit; 8] = [
         is_bytes: false,
         applies: |config| {
             config.processors.has_kind(ProcessorKind::ServiceGraphs)
-                && config.service_graphs.count_unpaired_calls
+                && config.processor.service_graphs.count_unpaired_calls
         },
         used: |_| None,
         value: |status, config| {
-            is_listed(status, EXTERNAL_NODES).then_some(config.service_graphs.max_external_nodes)
+            is_listed(status, EXTERNAL_NODES)
+                .then_some(config.processor.service_graphs.max_external_nodes)
         },
         check: |_, recent| {
             let text = "Too many external systems are called. Further ones share the node \"other\" in the service graph.";
@@ -158,7 +165,7 @@ pub(crate) static LIMITS: [Limit; 8] = [
         applies: |config| config.processors.has_kind(ProcessorKind::ServiceGraphs),
         used: |_| None,
         value: |status, config| {
-            unless_zero(config.service_graphs.max_queues_and_databases)
+            unless_zero(config.processor.service_graphs.max_queues_and_databases)
                 .filter(|_| is_listed(status, QUEUES_AND_DATABASES))
         },
         check: |_, recent| {

@@ -181,7 +181,7 @@ pub(crate) fn condition(
         .any(|it| it.effect == RuleEffect::DropsAllSamples);
     TenantCondition {
         harmful_rules,
-        is_collection_disabled: config.registry.disable_collection,
+        is_collection_disabled: config.disable_collection,
         limits: limits.collect(),
         delivery: match destinations.map(delivery).max() {
             _ if drops_all => DeliveryState::Failing,

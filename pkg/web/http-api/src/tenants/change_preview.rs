@@ -276,23 +276,27 @@ impl Tenants {
 fn shape_of_series(config: &TenantConfig) -> impl PartialEq {
     let registry = &config.registry;
     (
-        (config.compatibility, config.processors, &config.queries),
+        (
+            config.compatibility,
+            config.processors,
+            &config.processor.queries,
+        ),
         config.series_settings(),
         (
             registry.max_label_name_length,
             registry.max_label_value_length,
-            registry.max_cardinality_per_label,
+            config.max_cardinality_per_label,
         ),
         (
-            registry.generate_native_histograms,
-            registry.span_name_sanitization,
-            registry.separate_environments,
+            config.generate_native_histograms,
+            config.span_name_sanitization,
+            config.separate_environments,
         ),
     )
 }
 
 fn replaced_series(now: &TenantConfig, next: &TenantConfig) -> Replaced {
-    let modes = [now, next].map(|config| config.registry.generate_native_histograms);
+    let modes = [now, next].map(|config| config.generate_native_histograms);
     if common_labels(now) != common_labels(next) {
         Replaced::All
     } else if modes.contains(&HistogramMode::Classic) && modes.contains(&HistogramMode::Native) {

@@ -178,11 +178,7 @@ impl Tenants {
             // A queue that gets no collections, such as that of a former home, keeps the effects on its last ones.
             if let Some(remote_write) = &remote_write
                 && overview.registry.active.series > 0
-                && !self
-                    .overrides
-                    .for_tenant(tenant)
-                    .registry
-                    .disable_collection
+                && !self.overrides.for_tenant(tenant).disable_collection
             {
                 rules.add_destinations(&remote_write.destinations);
             }

@@ -167,8 +167,10 @@ async fn tenant_page_shows_the_reasons_of_discards() {
 /// The tenant's spans never reached the generator.
 #[tokio::test]
 async fn tenant_page_shows_limits_when_every_span_was_discarded() {
-    let mut config = TenantConfig::default();
-    config.registry.max_active_series = 7;
+    let config = TenantConfig {
+        max_active_series: 7,
+        ..TenantConfig::default()
+    };
     let (generator, tenants) = tenants(config);
     let distributor = tenants.distributor.clone();
     let tenancy = server::Tenancy::default();

@@ -302,8 +302,8 @@ fn tenant_id(number: usize) -> TenantId {
 
 fn overrides(retention_hours: u64) -> Overrides {
     let mut config = TenantConfig::default();
-    config.local_blocks.flush_to_storage = true;
-    config.local_blocks.storage_retention = Duration::from_secs(retention_hours * 3600);
+    config.processor.local_blocks.flush_to_storage = true;
+    config.processor.local_blocks.storage_retention = Duration::from_secs(retention_hours * 3600);
     Overrides::fixed(config)
 }
 

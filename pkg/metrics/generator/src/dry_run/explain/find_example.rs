@@ -42,7 +42,7 @@ pub(crate) fn find_example(
         explain(&request).ok()?.spans.pop()
     };
     let mut example = explain_span(&span.request)?;
-    let excluded = &request.config.local_blocks.excluded_attributes;
+    let excluded = &request.config.processor.local_blocks.excluded_attributes;
     if !excluded.is_empty() {
         let allowed = span_store::remove_attributes(&span.request, excluded).ok()?;
         hide_differences(&mut example, &explain_span(&allowed)?);

@@ -68,7 +68,13 @@ impl Sandbox {
     /// Moves to the time when all spans that arrived by `last_ns` have waited long enough for their
     /// counterparts, and ends the wait.
     pub(super) fn expire(&self, last_ns: u64) -> Ledger {
-        let wait = self.aggregator.config.service_graphs.wait.as_nanos();
+        let wait = self
+            .aggregator
+            .config
+            .processor
+            .service_graphs
+            .wait
+            .as_nanos();
         let wait = u64::try_from(wait).unwrap_or(u64::MAX);
         let later = last_ns
             .saturating_add(wait)

@@ -32,10 +32,14 @@ impl<'a> AttributeKeys<'a> {
     /// Adds the hints for a processor to its rules, if it has dimensions.
     pub(super) fn hint(&self, kind: ProcessorKind, config: &TenantConfig, rules: &mut Vec<Rule>) {
         match kind {
-            ProcessorKind::SpanMetrics => self.hint_span_metrics(&config.span_metrics, rules),
-            ProcessorKind::ServiceGraphs => self.hint_service_graphs(&config.service_graphs, rules),
+            ProcessorKind::SpanMetrics => {
+                self.hint_span_metrics(&config.processor.span_metrics, rules)
+            }
+            ProcessorKind::ServiceGraphs => {
+                self.hint_service_graphs(&config.processor.service_graphs, rules)
+            }
             ProcessorKind::Requests => {
-                self.hint_span_metrics(&config.requests.as_span_metrics(), rules)
+                self.hint_span_metrics(&config.processor.requests.as_span_metrics(), rules)
             }
             _ => {}
         }

@@ -128,7 +128,7 @@ fn example<'r>(report: &'r InspectionReport, reason: &str) -> (&'r str, Vec<&'r 
 fn spans_of_one_service_are_counted_by_reason_and_explained() {
     let tenant = Tenant::new(|config| {
         let policies = r#"[{"exclude": {"match_type": "strict", "attributes": [{"key": "name", "value": "health"}]}}]"#;
-        config.span_metrics.filter_policies = serde_json::from_str(policies).unwrap();
+        config.processor.span_metrics.filter_policies = serde_json::from_str(policies).unwrap();
     });
     assert_eq!(
         tenant.report("bank").progress,
@@ -204,7 +204,7 @@ fn the_other_side_can_arrive_before_the_inspection_starts_or_after_it_stops_to_r
 
 #[test]
 fn series_beyond_the_limit_of_the_tenant_are_noticed() {
-    let tenant = Tenant::new(|config| config.registry.max_active_series = 60);
+    let tenant = Tenant::new(|config| config.max_active_series = 60);
     let spans: Vec<_> = (1..=40)
         .map(|id| {
             span(

@@ -102,6 +102,6 @@ impl SeriesHost<'_> {
             return Duration::ZERO;
         }
         // A pause can begin just before the next collection.
-        home.config().registry.collection_interval + RETURN_TIME
+        home.config().collection_interval + RETURN_TIME
     }
 }

@@ -108,7 +108,7 @@ impl Instance {
                     tallies.add(
                         read.classified_spans(),
                         |index, labels| read.write_span_labels(index, labels),
-                        &config.span_metrics,
+                        &config.processor.span_metrics,
                     );
                     if let Some(requests) = &aggregator.processors.requests {
                         tallies.add(
@@ -134,7 +134,7 @@ impl Instance {
         if let Some(stored) = read.stored_spans() {
             read.ledger[ProcessorKind::LocalBlocks] = stored.store(|summary| {
                 self.span_store.as_ref().is_some_and(|store| {
-                    let settings = &config.local_blocks;
+                    let settings = &config.processor.local_blocks;
                     let (excluded, segment_bytes) = (
                         &settings.excluded_attributes,
                         settings.max_block_bytes.as_u64(),

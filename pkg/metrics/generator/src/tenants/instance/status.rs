@@ -142,7 +142,7 @@ impl Instance {
         let (config, mut failed) = (self.config(), self.status.failed_queries.lock());
         // Without the metrics of earlier settings, the list is bounded.
         failed.retain(|(name, ..)| {
-            name != metric && config.queries.iter().any(|it| it.name == *name)
+            name != metric && config.processor.queries.iter().any(|it| it.name == *name)
         });
         failed.push((metric.to_owned(), cause, self.clock.unix_millis()));
     }

@@ -201,7 +201,7 @@ fn tenant_retires_after_service_graphs_were_switched_off_while_a_span_waited() {
 fn new_settings_of_an_idle_tenant_apply_at_the_next_collection() {
     let fixture = Fixture::at_rest(&config());
     let mut config = config();
-    config.registry.max_active_series = 7;
+    config.max_active_series = 7;
     fixture.instance.update(&Overrides::fixed(config));
     fixture.instance.collect(CollectionKind::Periodic);
     assert_eq!(fixture.own("max_active_series"), 7);
@@ -210,7 +210,7 @@ fn new_settings_of_an_idle_tenant_apply_at_the_next_collection() {
 #[test]
 fn postponed_buckets_apply_when_series_have_ended() {
     let mut config = config();
-    config.registry.max_active_series = 500;
+    config.max_active_series = 500;
     let fixture = Fixture::at_rest(&config);
     let series = || {
         let aggregator = fixture.instance.aggregator();
@@ -218,7 +218,7 @@ fn postponed_buckets_apply_when_series_have_ended() {
     };
     let before = series();
     fixture.push(0);
-    config.span_metrics.histogram_buckets = (1..=600).map(f64::from).collect();
+    config.processor.span_metrics.histogram_buckets = (1..=600).map(f64::from).collect();
     fixture.instance.update(&Overrides::fixed(config));
     fixture.instance.collect(CollectionKind::Periodic);
     assert_eq!(series(), before);
@@ -250,7 +250,7 @@ fn with_external_label(mut config: TenantConfig) -> Overrides {
 #[test]
 fn tenant_with_new_external_labels_is_collected_within_a_second() {
     let (mut config, clock) = (config(), Clock::manual(NOW));
-    config.registry.collection_interval = Duration::from_secs(3_600);
+    config.collection_interval = Duration::from_secs(3_600);
     let generator = Generator::new(dependencies(config.clone(), &clock));
     let tenant = TenantId::parse("acme").unwrap();
     generator.tenants.with_instance(&tenant, |_| ()).unwrap();

@@ -101,7 +101,7 @@ impl World {
                     Processor::Problems,
                 ]);
                 // Twice the spans of `wait`.
-                config.service_graphs.max_items = 40;
+                config.processor.service_graphs.max_items = 40;
                 (self.configure)(config);
             },
         );

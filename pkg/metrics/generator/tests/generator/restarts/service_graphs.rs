@@ -11,7 +11,7 @@ pub(crate) fn graphs() -> TenantConfig {
         processors: Processors::from_iter([Processor::ServiceGraphs, Processor::SpanMetrics]),
         ..TenantConfig::tempo()
     };
-    let graphs = &mut config.service_graphs;
+    let graphs = &mut config.processor.service_graphs;
     graphs.bridge_internal_spans = true;
     graphs.database_wait_for_server = true;
     graphs.filter_policies = vec![FilterPolicy {

@@ -35,8 +35,8 @@ async fn calls_beyond_the_limit_of_series_keep_the_names_of_both_services() {
         ..TenantConfig::tempo()
     };
     // Room for one edge, with or without the lowest buckets. The other half is the reserve.
-    config.registry.max_active_series = 2 * 40;
-    config.service_graphs.dimensions = vec!["http.route".to_owned()];
+    config.max_active_series = 2 * 40;
+    config.processor.service_graphs.dimensions = vec!["http.route".to_owned()];
     let harness = Harness::with(config, false);
     let database = [("db.system", "mysql"), ("http.route", "/")];
     harness.push_each([

@@ -28,6 +28,7 @@ async fn each_subprocessor_writes_only_its_metrics() {
         };
         // With this histogram, the metrics of an edge fill an update.
         config
+            .processor
             .service_graphs
             .enable_messaging_system_latency_histogram = true;
         let harness = Harness::with(config, false);

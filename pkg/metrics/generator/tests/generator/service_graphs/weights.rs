@@ -8,8 +8,8 @@ async fn invalid_weight_counts_once_in_every_processor() {
         processors: Processors::from([Processor::SpanMetrics, Processor::ServiceGraphs]),
         ..TenantConfig::tempo()
     };
-    config.service_graphs.span_multiplier_key = "ratio".to_owned();
-    config.span_metrics.span_multiplier_key = "ratio".to_owned();
+    config.processor.service_graphs.span_multiplier_key = "ratio".to_owned();
+    config.processor.span_metrics.span_multiplier_key = "ratio".to_owned();
     let harness = Harness::with(config, false);
     let client = with(span(CLIENT, 1, 9, 100), &[("ratio", "0")]);
     let request = request(&[("service.name", "a")], vec![client]);

@@ -5,8 +5,8 @@ use super::*;
 /// Returns the metrics after a collection of spans with varying names and one with a fixed name.
 async fn varying_names(names: SpanNameSanitization, max_active_series: u64) -> Harness {
     let mut config = span_metrics();
-    config.registry.span_name_sanitization = names;
-    config.registry.max_active_series = max_active_series;
+    config.span_name_sanitization = names;
+    config.max_active_series = max_active_series;
     let harness = Harness::new(config);
     let mut spans: Vec<_> = (0..10)
         .map(|user| span(&format!("GET /users/{user}"), &[]))

@@ -13,7 +13,7 @@ async fn after_an_outage(limit: u64, change: fn(&mut TenantConfig)) -> BTreeMap<
         processors: Processors::from_iter([Processor::SpanMetrics, Processor::ServiceGraphs]),
         ..TenantConfig::default()
     };
-    config.registry.max_active_series = limit;
+    config.max_active_series = limit;
     change(&mut config);
     let harness = Harness::new(config);
     let internal = |name: String| Span {
@@ -76,12 +76,12 @@ async fn overflow_series_keep_service_kind_and_status_with_any_settings() {
         ("defaults", |_| {}, &[CALLS, "service=\"shop\""]),
         (
             "another label for the service",
-            |config| config.span_metrics.service_label = "service_name".to_owned(),
+            |config| config.processor.span_metrics.service_label = "service_name".to_owned(),
             &[CALLS, "service_name=\"shop\""],
         ),
         (
             "calls in a table of their own",
-            |config| config.span_metrics.calls_dimensions = vec!["region".to_owned()],
+            |config| config.processor.span_metrics.calls_dimensions = vec!["region".to_owned()],
             &[CALLS, "service=\"shop\""],
         ),
         (
@@ -89,21 +89,22 @@ async fn overflow_series_keep_service_kind_and_status_with_any_settings() {
             |config| {
                 let processors = [Processor::SpanMetricsLatency, Processor::ServiceGraphs];
                 config.processors = Processors::from_iter(processors);
-                config.span_metrics.histogram_buckets = vec![1.0];
+                config.processor.span_metrics.histogram_buckets = vec![1.0];
             },
             &["traces_spanmetrics_latency_count", "service=\"shop\""],
         ),
         (
             "the label failed",
-            |config| config.service_graphs.enable_failed_label = true,
+            |config| config.processor.service_graphs.enable_failed_label = true,
             &[CALLS, "service=\"shop\""],
         ),
         (
             "the label failed, which a rule drops",
             |config| {
-                config.service_graphs.enable_failed_label = true;
+                config.processor.service_graphs.enable_failed_label = true;
                 let rules = serde_json::json!([{"action": "labeldrop", "regex": "failed"}]);
-                config.service_graphs.relabel_configs = serde_json::from_value(rules).unwrap();
+                config.processor.service_graphs.relabel_configs =
+                    serde_json::from_value(rules).unwrap();
             },
             &[CALLS, "service=\"shop\""],
         ),

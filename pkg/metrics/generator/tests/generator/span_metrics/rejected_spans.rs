@@ -14,7 +14,7 @@ async fn filtered_and_late_spans_are_in_the_ledger() {
             }],
         })
     };
-    config.span_metrics.filter_policies = vec![FilterPolicy {
+    config.processor.span_metrics.filter_policies = vec![FilterPolicy {
         include_any: None,
         include: side("kind", "SPAN_KIND_SERVER", MatchType::Strict),
         exclude: side("span.path", "^/health", MatchType::Regex),

@@ -5,8 +5,11 @@ use super::*;
 #[tokio::test]
 async fn target_info_describes_each_resource_once() {
     let mut config = span_metrics();
-    config.span_metrics.enable_target_info = true;
-    config.span_metrics.target_info_excluded_dimensions = vec!["host.name".to_owned()];
+    config.processor.span_metrics.enable_target_info = true;
+    config
+        .processor
+        .span_metrics
+        .target_info_excluded_dimensions = vec!["host.name".to_owned()];
     let harness = Harness::new(config);
     let resource = [
         ("service.name", "shop"),
@@ -87,8 +90,8 @@ async fn target_info_has_the_labels_that_remain() {
     ] {
         for (enable_instance_label, want) in [(true, with_instance), (false, without)] {
             let mut config = span_metrics();
-            config.span_metrics.enable_target_info = true;
-            config.span_metrics.enable_instance_label = enable_instance_label;
+            config.processor.span_metrics.enable_target_info = true;
+            config.processor.span_metrics.enable_instance_label = enable_instance_label;
             let harness = Harness::new(config);
             harness.push_spans(resource, vec![span("a", &[])]);
             let infos = harness.target_info().await;
@@ -101,8 +104,8 @@ async fn target_info_has_the_labels_that_remain() {
 #[tokio::test]
 async fn target_info_of_a_noisy_service_leaves_room_for_others() {
     let mut config = span_metrics();
-    config.span_metrics.enable_target_info = true;
-    config.registry.max_active_series = 500;
+    config.processor.span_metrics.enable_target_info = true;
+    config.max_active_series = 500;
     let harness = Harness::new(config);
     for pod in 0..600 {
         let pod = pod.to_string();

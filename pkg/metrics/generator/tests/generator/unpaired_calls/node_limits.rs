@@ -56,7 +56,10 @@ async fn further_queues_and_databases_count_for_their_broker_or_server() {
 #[tokio::test]
 async fn queues_between_producers_and_consumers_have_the_limit_too() {
     let mut config = limited(1);
-    config.service_graphs.enable_messaging_system_nodes = true;
+    config
+        .processor
+        .service_graphs
+        .enable_messaging_system_nodes = true;
     let harness = Harness::with(config, false);
     for trace in 0..3 {
         let sides = ["shop producer 1", "mail consumer 2^1"].map(|side| message(side, trace));
@@ -146,7 +149,7 @@ async fn names_count_as_rules_have_joined_them() {
         "target_label": "server",
         "replacement": "orders",
     }]);
-    config.service_graphs.relabel_configs = serde_json::from_value(rule).unwrap();
+    config.processor.service_graphs.relabel_configs = serde_json::from_value(rule).unwrap();
     let harness = Harness::with(config, false);
     for trace in 0..3 {
         harness.send(trace, &[&message("shop producer 1", trace)]);

@@ -31,7 +31,7 @@ impl ServiceGraphs {
             &mut false,
             &mut FilterMemo::default(),
         );
-        let settings = &config.service_graphs;
+        let settings = &config.processor.service_graphs;
         let role = |role: &str| Rule::new("kind", role.to_owned());
         let half = match outcome {
             Outcome::OtherKind => {
@@ -104,7 +104,7 @@ impl ServiceGraphs {
         values: Values<'_, '_>,
         rules: &mut Vec<Rule>,
     ) {
-        let settings = &config.service_graphs;
+        let settings = &config.processor.service_graphs;
         if half.role == Role::Client && half.is_database {
             let waits = match settings.database_wait_for_server {
                 true => "; the span waits for that of the database",

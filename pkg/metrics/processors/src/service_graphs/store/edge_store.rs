@@ -471,7 +471,7 @@ mod tests {
             processors: [Processor::ServiceGraphs].into(),
             ..TenantConfig::tempo()
         };
-        config.service_graphs.bridge_internal_spans = true;
+        config.processor.service_graphs.bridge_internal_spans = true;
         let processor = ServiceGraphs::new(&config, &mut WantedKeys::default()).unwrap();
         let mut halves = [[1; 8], [2; 8]].map(|span_id| {
             let span = otlp::Span {

@@ -128,17 +128,21 @@ fn config() -> TenantConfig {
         processors: [Processor::Requests].into(),
         ..TenantConfig::default()
     };
-    config.requests.span_multiplier_key = "rate".to_owned();
-    config.requests.filter_policies.push(FilterPolicy {
-        exclude: Some(PolicyMatch {
-            match_type: MatchType::Strict,
-            attributes: vec![PolicyAttribute {
-                key: "name".to_owned(),
-                value: PolicyValue::Text("health".to_owned()),
-            }],
-        }),
-        ..FilterPolicy::default()
-    });
+    config.processor.requests.span_multiplier_key = "rate".to_owned();
+    config
+        .processor
+        .requests
+        .filter_policies
+        .push(FilterPolicy {
+            exclude: Some(PolicyMatch {
+                match_type: MatchType::Strict,
+                attributes: vec![PolicyAttribute {
+                    key: "name".to_owned(),
+                    value: PolicyValue::Text("health".to_owned()),
+                }],
+            }),
+            ..FilterPolicy::default()
+        });
     config
 }
 

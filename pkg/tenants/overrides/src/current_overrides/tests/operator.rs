@@ -40,7 +40,7 @@ fn operator_is_above_the_file_and_below_the_tenant() {
     harness.store("b", &document);
     assert_eq!(*preview.unwrap().for_tenant(&tenant("b")), harness.get("b"));
     assert_eq!(harness.source_of_limit("b"), "9 operator");
-    assert!(!harness.get("b").registry.disable_collection);
+    assert!(!harness.get("b").disable_collection);
     assert!(Arc::ptr_eq(&other, &harness.get("a")));
     overrides.set_operator_documents(vec![(tenant("b"), None)]);
     assert_eq!(harness.limit("b"), 30);
@@ -206,6 +206,11 @@ overrides: {defaults: {metrics_generator: {remote_write_headers: {X-Other: d}}}}
             ..Default::default()
         });
     let config = crate::config_in_force(&Vec::from_iter(listed)).unwrap();
-    assert_eq!(config.span_metrics, harness.get("a").span_metrics);
-    assert_eq!(json!(config), json!(*harness.get("a")));
+    assert_eq!(
+        config.processor.span_metrics,
+        harness.get("a").processor.span_metrics
+    );
+    let all =
+        |it: &crate::TenantConfig| json!([it, it.ingestion, it.cost_attribution, it.forwarders]);
+    assert_eq!(all(&config), all(&harness.get("a")));
 }

@@ -51,25 +51,14 @@ fn overrides_follow_the_file_until_shutdown() {
     let (tasks, shutdown) = (TaskGroup::new(), Shutdown::new());
     let overrides =
         Overrides::start(sources, OverridesMetrics::default(), &tasks, &shutdown).unwrap();
-    assert_eq!(
-        overrides
-            .for_tenant(&tenant("a"))
-            .registry
-            .max_active_series,
-        5
-    );
+    assert_eq!(overrides.for_tenant(&tenant("a")).max_active_series, 5);
 
     std::fs::write(
         file.path(),
         "overrides: {a: {metrics_generator: {max_active_series: 6}}}",
     )
     .unwrap();
-    while overrides
-        .for_tenant(&tenant("a"))
-        .registry
-        .max_active_series
-        != 6
-    {
+    while overrides.for_tenant(&tenant("a")).max_active_series != 6 {
         std::thread::yield_now();
     }
     shutdown.trigger();
@@ -105,10 +94,10 @@ fn invalid_entry_keeps_its_last_valid_state_and_affects_no_other_tenant() {
     );
     assert_eq!(gauges(&harness), [" 1", " 2"]);
     let a = harness.get("a");
-    assert_eq!(a.registry.max_active_series, 5);
+    assert_eq!(a.max_active_series, 5);
     assert_eq!(a.processors, Processors::from([Processor::SpanMetrics]));
     // Weaker layers still apply.
-    assert!(a.registry.disable_collection);
+    assert!(a.disable_collection);
     assert_eq!(harness.limit("b"), 7);
     assert_eq!(harness.get("new"), harness.get("other"));
 
@@ -204,7 +193,7 @@ fn reload_keeps_a_concurrent_change_of_a_tenant() {
     harness.store("raised", &operator::limit(9));
     harness.reloader.apply(reloaded);
     assert_eq!(harness.limit("raised"), 9);
-    let is_off = |id: &str| harness.get(id).registry.disable_collection;
+    let is_off = |id: &str| harness.get(id).disable_collection;
     assert_eq!((is_off("gone"), is_off("new")), (false, true));
 }
 

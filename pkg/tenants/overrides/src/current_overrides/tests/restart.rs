@@ -59,7 +59,7 @@ fn limits_always_survive_and_destinations_unless_they_have_secrets() {
         for text in [INVALID_ENTRY, "overrides: [", "", INVALID_ENTRY] {
             let overrides = start(text);
             let config = overrides.for_tenant(&tenant("a"));
-            assert_eq!(config.registry.max_active_series, 7, "{name}: {text}");
+            assert_eq!(config.max_active_series, 7, "{name}: {text}");
             assert_eq!(config == valid, survives, "{name}: {text}");
             assert_eq!(
                 overrides.are_destinations_known(&tenant("a")),
@@ -120,7 +120,7 @@ fn files_of_all_formats_are_read() {
         let state = |id| {
             let config = overrides.for_tenant(&tenant(id));
             let has_destinations = overrides.are_destinations_known(&tenant(id));
-            (config.registry.max_active_series, has_destinations)
+            (config.max_active_series, has_destinations)
         };
         assert_eq!(state("a"), (7, true), "{version}");
         if version >= 2 {
@@ -157,7 +157,7 @@ fn broken_and_removed_plans_survive_restarts() {
         overrides.set_operator_documents(vec![(tenant("b"), Some(document))]);
         for (id, limit, has_destinations) in [("a", 7, true), ("b", 8, text == PLANS)] {
             let id = tenant(id);
-            assert_eq!(overrides.for_tenant(&id).registry.max_active_series, limit);
+            assert_eq!(overrides.for_tenant(&id).max_active_series, limit);
             assert_eq!(
                 overrides.are_destinations_known(&id),
                 has_destinations,

@@ -15,7 +15,7 @@ fn defaults_are_accurate() {
     let config = generator(&["max_active_series: 1"]);
     assert_eq!(config.compatibility, Compatibility::Accurate);
     assert_eq!(config.ingestion_time_range_slack, Duration::from_secs(600));
-    let graphs = config.service_graphs;
+    let graphs = config.processor.service_graphs;
     assert!(graphs.pair_any_span_kind && graphs.use_span_links);
     assert_eq!(
         graphs.histogram_buckets,
@@ -31,7 +31,7 @@ fn tempo_restores_the_defaults_of_tempo() {
     assert_eq!(config, TenantConfig::tempo());
     assert_eq!(config, resolved(&[process("compatibility: tempo")]));
     assert_eq!(config.ingestion_time_range_slack, Duration::from_secs(30));
-    let graphs = config.service_graphs;
+    let graphs = config.processor.service_graphs;
     assert!(!graphs.pair_any_span_kind && !graphs.use_span_links);
     assert_eq!(
         graphs.histogram_buckets,
@@ -47,7 +47,7 @@ fn key_of_any_layer_wins_over_compatibility() {
         "processor: {service_graphs: {histogram_buckets: [1]}}",
     ]);
     assert_eq!(config.ingestion_time_range_slack, Duration::from_secs(600));
-    let graphs = config.service_graphs;
+    let graphs = config.processor.service_graphs;
     assert!(graphs.use_span_links && !graphs.pair_any_span_kind);
     assert_eq!(graphs.histogram_buckets, [1.0]);
 }
@@ -91,7 +91,7 @@ fn query_metrics_delay_follows_only_a_slack_that_is_set() {
         (&[DELAY, SLACK], 5),
         (&[SLACK, "processor: {query_metrics_delay: 0s}"], 600),
     ] {
-        let delay = generator(layers).query_metrics_delay;
+        let delay = generator(layers).processor.query_metrics_delay;
         assert_eq!(delay, Duration::from_secs(seconds), "{layers:?}");
     }
 }

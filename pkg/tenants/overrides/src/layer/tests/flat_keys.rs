@@ -59,8 +59,8 @@ metrics_generator:
     };
     assert_eq!(paths(&flat), paths(&nested));
     let config = resolved(&[flat]);
-    assert_eq!(config.registry.max_active_series, 7);
-    assert_eq!(config.span_metrics.span_multiplier_key, "k");
+    assert_eq!(config.max_active_series, 7);
+    assert_eq!(config.processor.span_metrics.span_multiplier_key, "k");
     assert_eq!(config, resolved(&[nested]));
 }
 

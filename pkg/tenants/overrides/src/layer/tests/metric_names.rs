@@ -9,7 +9,7 @@ fn document(keys: &str) -> String {
 
 fn span_metrics(layers: &[&str]) -> SpanMetricsConfig {
     let layers: Vec<_> = layers.iter().map(|keys| layer(&document(keys))).collect();
-    resolved(&layers).span_metrics
+    resolved(&layers).processor.span_metrics
 }
 
 #[test]

@@ -182,7 +182,13 @@ fn buckets_must_be_finite_and_few() {
         let text = format!(
             "metrics_generator: {{processor: {{span_metrics: {{histogram_buckets: {list}}}}}}}"
         );
-        read_layer(&text).map(|layer| resolved(&[layer]).span_metrics.histogram_buckets.len())
+        read_layer(&text).map(|layer| {
+            resolved(&[layer])
+                .processor
+                .span_metrics
+                .histogram_buckets
+                .len()
+        })
     };
     let many = |count: i32| format!("{:?}", (1..=count).collect::<Vec<_>>());
     assert_eq!(buckets(&many(1_000)), Ok(1_000));

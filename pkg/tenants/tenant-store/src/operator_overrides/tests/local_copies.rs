@@ -28,8 +28,8 @@ async fn poll_and_save(process: &Process) {
 fn rules(process: &Process) -> (u64, u64, bool) {
     let config = process.overrides.for_tenant(&acme());
     (
-        config.registry.max_active_series,
-        config.registry.collection_interval.as_secs(),
+        config.max_active_series,
+        config.collection_interval.as_secs(),
         process.layers.accounts().is_suspended(&acme()),
     )
 }

@@ -25,12 +25,7 @@ async fn polls_changes_of_other_processes_and_keeps_them_over_a_restart() {
     .await
     .unwrap();
     two.patch("a", interval(40), None).await.unwrap();
-    assert!(
-        two.overrides
-            .for_tenant(&tenant("a"))
-            .registry
-            .disable_collection
-    );
+    assert!(two.overrides.for_tenant(&tenant("a")).disable_collection);
     one.api.follower().poll().await.unwrap();
     assert_eq!(one.interval("a"), seconds(40));
     let fetches = one.metric("user_configurable_fetches_total");

@@ -37,7 +37,7 @@ impl Reader<'_> {
         let Some(table) = source.requests else {
             return;
         };
-        let settings = source.config.requests.as_span_metrics();
+        let settings = source.config.processor.requests.as_span_metrics();
         let names = SpanMetricNames::of(&settings);
         let columns = SpanColumns::of(table.schema(), &names);
         for service in self.services.values_mut() {

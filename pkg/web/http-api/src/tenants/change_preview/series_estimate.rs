@@ -340,9 +340,9 @@ mod tests {
             ),
         ] {
             let (now, mut next) = (TenantConfig::default(), TenantConfig::default());
-            next.registry.limiter_type = limiter_type;
-            next.registry.max_active_series = limit;
-            next.registry.max_active_entities = limit;
+            next.limiter_type = limiter_type;
+            next.max_active_series = limit;
+            next.max_active_entities = limit;
             let got = estimate(
                 &survey(0..200, 19),
                 None,

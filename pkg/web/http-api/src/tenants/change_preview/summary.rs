@@ -23,13 +23,16 @@ pub(super) fn sentences(
         |processor| next.processors.contains(processor) && !now.processors.contains(processor);
     let notes = [
         (
-            now.queries != next.queries || adds(Processor::Problems),
+            now.processor.queries != next.processor.queries || adds(Processor::Problems),
             "The series of new or changed queries, and of the processor problems, cannot be estimated.",
         ),
         (
-            now.span_metrics.histogram_buckets != next.span_metrics.histogram_buckets
-                || now.requests.histogram_buckets != next.requests.histogram_buckets
-                || now.service_graphs.histogram_buckets != next.service_graphs.histogram_buckets,
+            now.processor.span_metrics.histogram_buckets
+                != next.processor.span_metrics.histogram_buckets
+                || now.processor.requests.histogram_buckets
+                    != next.processor.requests.histogram_buckets
+                || now.processor.service_graphs.histogram_buckets
+                    != next.processor.service_graphs.histogram_buckets,
             "Series also end and start for each bucket whose bound changes; only the number of buckets is compared.",
         ),
         (
@@ -38,7 +41,7 @@ pub(super) fn sentences(
             "Remote write changes: all series end at a removed destination, and start at a new one. The preview contacts none.",
         ),
         (
-            next.registry.disable_collection && !now.registry.disable_collection,
+            next.disable_collection && !now.disable_collection,
             "Collection is switched off, so no series gets further samples.",
         ),
     ];

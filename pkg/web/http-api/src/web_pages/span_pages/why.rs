@@ -133,7 +133,7 @@ pub(in super::super) async fn page(
                 .reader
                 .note("spans from before the problem may have expired".to_owned());
         }
-        if config.local_blocks.filter_server_spans {
+        if config.processor.local_blocks.filter_server_spans {
             let setting = if viewer.frame.is_customer() {
                 ""
             } else {
@@ -146,7 +146,7 @@ pub(in super::super) async fn page(
         let mut found = if asked.kind == ProblemKind::Silent {
             Box::pin(inquiry.explain_silence()).await
         } else {
-            Box::pin(inquiry.explain(&map, &config.service_graphs.peer_attributes)).await
+            Box::pin(inquiry.explain(&map, &config.processor.service_graphs.peer_attributes)).await
         };
         found.is_shortened = found.period.0 > since;
         found.incomplete = inquiry.reader.incomplete();

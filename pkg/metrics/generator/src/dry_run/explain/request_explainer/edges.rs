@@ -225,7 +225,7 @@ impl Explainer<'_, '_> {
         let known = self.pairs(config)?;
         for (name, field) in PAIRING_SETTINGS {
             let mut config = TenantConfig::clone(config);
-            let is_on = field(&mut config.service_graphs);
+            let is_on = field(&mut config.processor.service_graphs);
             if std::mem::replace(is_on, true) {
                 continue;
             }

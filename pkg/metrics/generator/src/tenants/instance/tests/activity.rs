@@ -50,7 +50,7 @@ impl Tenant {
             processors: Processors::from_iter([Processor::SpanMetrics, Processor::ServiceGraphs]),
             ..TenantConfig::default()
         };
-        config.registry.max_active_series = max_active_series;
+        config.max_active_series = max_active_series;
         Self::with_config(memory, config)
     }
 
@@ -206,8 +206,11 @@ fn queues_are_told_from_their_producers_and_consumers() {
             processors: processors.iter().copied().collect(),
             ..TenantConfig::default()
         };
-        config.service_graphs.enable_messaging_system_nodes = has_queue_nodes;
-        config.service_graphs.observe_absent_side = observes_absent_side;
+        config
+            .processor
+            .service_graphs
+            .enable_messaging_system_nodes = has_queue_nodes;
+        config.processor.service_graphs.observe_absent_side = observes_absent_side;
         let tenant = Tenant::with_config(ActivityMemory::new(1 << 20), config);
         let span = |id: u8, parent: u8, kind, queue| Span {
             trace_id: vec![1; 16],
@@ -333,7 +336,7 @@ fn assert_steady_rates(mut tenant: Tenant) {
 
 #[test]
 fn rates_include_series_that_a_lower_limit_has_ended() {
-    let mut tenant = changed_tenant(|config| config.registry.max_active_series = 8);
+    let mut tenant = changed_tenant(|config| config.max_active_series = 8);
     (0..30).for_each(|_| tenant.call(false));
     tenant.wait(15);
     tenant.instance.collect(CollectionKind::Periodic);
@@ -350,14 +353,14 @@ fn rates_include_series_that_a_lower_limit_has_ended() {
 #[test]
 fn removed_dimension_does_not_lower_rates_or_charts() {
     assert_steady_rates(changed_tenant(|config| {
-        config.span_metrics.intrinsic_dimensions.span_name = false;
+        config.processor.span_metrics.intrinsic_dimensions.span_name = false;
     }));
 }
 
 #[test]
 fn other_buckets_do_not_lower_rates_or_charts() {
     assert_steady_rates(changed_tenant(|config| {
-        config.span_metrics.histogram_buckets = vec![0.05, 0.5];
+        config.processor.span_metrics.histogram_buckets = vec![0.05, 0.5];
     }));
 }
 

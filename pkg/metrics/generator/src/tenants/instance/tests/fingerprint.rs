@@ -7,7 +7,7 @@ fn fingerprint_changes_with_a_span_and_stays_without_one() {
     use HistogramMode::{Both, Classic, Native};
     for mode in [Classic, Native, Both] {
         let (mut config, clock) = (config(), Clock::manual(NOW));
-        config.registry.generate_native_histograms = mode;
+        config.generate_native_histograms = mode;
         let fixture = Fixture {
             instance: instance(&dependencies(config, &clock)),
             clock,

@@ -186,7 +186,7 @@ fn settings(number: u64) -> TenantConfig {
         remote_write: [serde_json::from_value(endpoint).unwrap()].into(),
         ..TenantConfig::default()
     };
-    config.registry.max_active_series = 1_000 + number;
+    config.max_active_series = 1_000 + number;
     config
 }
 

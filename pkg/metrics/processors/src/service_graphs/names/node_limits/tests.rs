@@ -32,7 +32,7 @@ static COMPILED: LazyLock<[Processors; 7]> = LazyLock::new(|| {
             processors: [Processor::ServiceGraphs].into(),
             ..TenantConfig::default()
         };
-        config.service_graphs.max_queues_and_databases = LIMIT as u64;
+        config.processor.service_graphs.max_queues_and_databases = LIMIT as u64;
         for (labels, regex, replacement) in rules {
             let rules = labels.iter().map(|label| RelabelConfig {
                 source_labels: vec![(*label).to_owned()],
@@ -41,7 +41,11 @@ static COMPILED: LazyLock<[Processors; 7]> = LazyLock::new(|| {
                 replacement: (*replacement).to_owned(),
                 ..RelabelConfig::default()
             });
-            config.service_graphs.relabel_configs.extend(rules);
+            config
+                .processor
+                .service_graphs
+                .relabel_configs
+                .extend(rules);
         }
         Processors::new(&config)
     })

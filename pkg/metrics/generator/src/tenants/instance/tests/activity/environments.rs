@@ -28,9 +28,9 @@ fn config(are_separate: bool) -> TenantConfig {
         ]),
         ..TenantConfig::default()
     };
-    config.registry.separate_environments = are_separate;
-    config.span_metrics.enable_target_info = true;
-    config.host_info.host_identifiers = vec!["service.name".to_owned()];
+    config.separate_environments = are_separate;
+    config.processor.span_metrics.enable_target_info = true;
+    config.processor.host_info.host_identifiers = vec!["service.name".to_owned()];
     config
 }
 

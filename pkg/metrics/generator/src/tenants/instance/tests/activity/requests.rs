@@ -328,7 +328,7 @@ fn proxy_is_not_named_if_edges_miss_the_failures_of_its_backend() {
         (true, "rpc.grpc.status_code", ["0", "13"]),
     ] {
         let mut config = TenantConfig::clone(&tenant().instance.config());
-        config.service_graphs.use_http_status = use_http_status;
+        config.processor.service_graphs.use_http_status = use_http_status;
         let mut tenant = Tenant::with_config(ActivityMemory::new(1 << 20), config);
         for (code, want) in [(good, &[][..]), (bad, &[("api", ProblemKind::Failing)])] {
             let report = tenant.play(120, |tenant| {
