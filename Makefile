@@ -196,7 +196,7 @@ fmt-check:
 	cargo fmt --all -- --check
 
 clippy:
-	cargo clippy --workspace --all-targets --features spanmill-integration/bench $(LOCKED) -- -D warnings
+	cargo clippy --workspace --all-targets --features spanmill-benchmarks/bench $(LOCKED) -- -D warnings
 
 lint: $(VENV)/.lint-installed $(LINT)/node_modules/.installed ## Check Python, shell scripts, JavaScript and GitHub workflows.
 	@$(FETCH) shellcheck
@@ -244,8 +244,7 @@ audit: $(TOOLS)/advisory-db/.unpacked ## Check dependencies for known vulnerabil
 
 bench: ## Count the instructions for each span, in the build BENCH_PROFILE (release; needs valgrind).
 	@$(FETCH) gungraun-runner
-	cargo bench --profile $(or $(BENCH_PROFILE),release) $(LOCKED) -p spanmill-integration --features bench \
-	  --bench ingest --bench cluster
+	cargo bench --profile $(or $(BENCH_PROFILE),release) $(LOCKED) -p spanmill-benchmarks --features bench
 
 bench-e2e: test-programs $(if $(PROGRAMS),,dist-programs) ## Measure the programs of `make dist`, or of the directory PROGRAMS, over real connections.
 	@$(FETCH) kafka $(if $(findstring --only,$(BENCH_ARGS)),$(if $(findstring everyday,$(BENCH_ARGS)),otelcol-optimized),otelcol-optimized) || true

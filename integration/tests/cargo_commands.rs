@@ -5,6 +5,12 @@ use std::process::Command;
 
 use serde_json::Value;
 
+const WITHOUT_TESTS: [&str; 3] = [
+    "spanmill-benchmarks",
+    "spanmill-fuzz",
+    "spanmill-workspace-hack",
+];
+
 fn cargo(arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO"))
         .args(["--frozen", "--color=never"])
@@ -58,8 +64,7 @@ fn tests_of_one_crate_reuse_the_dependencies_of_make_test() {
     let all = crates(&["--workspace"]);
     for package in metadata()["packages"].as_array().unwrap() {
         let name = package["name"].as_str().unwrap();
-        // These have no tests.
-        if ["spanmill-fuzz", "spanmill-workspace-hack"].contains(&name) {
+        if WITHOUT_TESTS.contains(&name) {
             continue;
         }
         let own = crates(&["--package", name]);
@@ -83,7 +88,7 @@ fn cargo_test_covers_all_crates_but_the_simulations_and_those_that_need_librdkaf
         let mut targets = package["targets"].as_array().unwrap().iter();
         let is_tested = default_members.contains(&package["id"])
             && targets.any(|target| target["test"] == true || target["doctest"] == true);
-        let is_left_out = ["spanmill-simulation", "spanmill-workspace-hack"].contains(&name);
+        let is_left_out = name == "spanmill-simulation" || WITHOUT_TESTS.contains(&name);
         assert_eq!(
             is_tested,
             !is_left_out && !dependents.contains(&name),
