@@ -1,7 +1,7 @@
 //! The types of the settings of one tenant, with their defaults and checks.
 //!
 //! A setting is one field, with its description, its [`marks`] and its value in `Default`. Users write an
-//! [`OverridesDocument`], the crate `overrides` merges and stores such documents, and other crates read the
+//! [`OverridesDocument`], the crate `overrides` merges such documents, and other crates read the
 //! result as a [`TenantConfig`].
 
 pub mod compatibility;

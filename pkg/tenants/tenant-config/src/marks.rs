@@ -68,6 +68,8 @@ pub fn inheriting_if_empty() -> impl Iterator<Item = &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     /// The user-configurable overrides of Tempo 2.10, and their equivalents for `requests`.
@@ -133,6 +135,29 @@ mod tests {
             settable.extend(paths.filter(|path| path.starts_with(&inside)));
         }
         assert_eq!(settable, SETTABLE);
+    }
+
+    /// A tenant that may set a list may set every key of its items.
+    #[test]
+    fn tenants_may_set_exactly_these_keys_of_items() {
+        let schema = schemars::schema_for!(OverridesDocument);
+        let all = Tree(schema.as_value()).all();
+        let items = all.iter().filter_map(|(path, _)| path.split_once('['));
+        let keys: BTreeSet<_> = items
+            .filter(|(list, _)| SETTABLE.contains(list))
+            .filter_map(|(_, inside)| inside.rsplit('.').next())
+            .collect();
+        let of_mappings = ["name", "source_labels", "join", "first_present"];
+        let of_policies = [
+            "include",
+            "include_any",
+            "exclude",
+            "match_type",
+            "attributes",
+            "key",
+            "value",
+        ];
+        assert_eq!(keys, of_mappings.into_iter().chain(of_policies).collect());
     }
 
     /// Layers look keys up by their path, so a mark inside a list or a map would do nothing.
