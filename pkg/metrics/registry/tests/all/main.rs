@@ -8,7 +8,6 @@
 
 mod limits;
 mod native;
-mod overflow;
 mod series;
 mod snapshot;
 mod survey;

@@ -1,6 +1,6 @@
 //! A service keeps its totals at the limit, and has one share of it.
 
-use spanmill_registry::{Scrape, Scraped};
+use registry::{Scrape, Scraped};
 
 use super::*;
 
@@ -148,7 +148,7 @@ fn service_has_one_share_in_all_tables() {
 /// than the limit, and the scraper gets all calls of each service.
 #[test]
 fn forall_histories_scrapes_keep_the_cap_and_the_totals() {
-    for seed in fixtures::default_seeds(0..20) {
+    for seed in 0..20 {
         let random = &mut StdRng::seed_from_u64(seed);
         let limit = random.random_range(500..800);
         let mut tenant = Tenant::with_limit(limit);
@@ -205,7 +205,7 @@ fn forall_histories_scrapes_keep_the_cap_and_the_totals() {
 /// pauses: each service has all its calls and errors under its name.
 #[test]
 fn forall_histories_services_keep_their_totals_if_these_fit() {
-    for seed in fixtures::default_seeds(0..40) {
+    for seed in 0..40 {
         let random = &mut StdRng::seed_from_u64(seed);
         let services = random.random_range(5..80_u64);
         // Two totals of two series for each service, and the reserve.

@@ -1,12 +1,18 @@
 //! Overflow series stay within the limit, and show failures.
 
+#![allow(
+    clippy::indexing_slicing,
+    clippy::unwrap_used,
+    reason = "a test fails by panicking"
+)]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::{Exemplar, HistogramSample, LabelSet, Point, SampleSink, Series, TenantId};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use spanmill_registry::{
+use registry::{
     Collection, Consumer, KeyHasher, Limits, MAX_METRICS, Metric, MetricKind, NativeBuckets,
     Registry, Schema, Snapshot, SnapshotHeader, TableId, Update,
 };
@@ -511,7 +517,7 @@ fn limit_on_label_values_does_not_replace_the_status() {
 /// destinations and scrapers never have more than the limit, and their counters miss nothing.
 #[test]
 fn forall_histories_the_cap_holds_and_no_failure_is_lost() {
-    for seed in fixtures::default_seeds(0..96) {
+    for seed in 0..96 {
         let random = &mut StdRng::seed_from_u64(seed);
         let mut limit = |least: u64, scale: [u64; 3]| {
             let scale = scale[random.random_range(0..3)];
