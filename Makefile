@@ -30,10 +30,10 @@ export PATH := $(TOOLS)/bin:$(PATH):/usr/sbin
 .PHONY: help programs run demo cluster dist tools checked-programs repository-programs test-programs test-tools \
   full-test-tools test test-quick test-repeat test-full ci \
   fmt fmt-check clippy lint links doc layout deny audit reference dashboards manifests screenshots proto workspace-hack \
-  bench bench-e2e soak soak-faults soak-tenants simulate fuzz
+  bench measuring-programs bench-e2e soak soak-faults soak-tenants simulate fuzz
 
 help: ## List these commands.
-	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/\1\t\2/p' Makefile | expand -t 14
+	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/\1\t\2/p' Makefile | expand -t 17
 
 # Lets the compiler use huge pages: https://jemalloc.net/jemalloc.3.html#opt.thp
 programs checked-programs repository-programs test-programs clippy: export MALLOC_CONF ?= thp:always,metadata_thp:always
@@ -246,7 +246,11 @@ bench: ## Count the instructions for each span, in the build BENCH_PROFILE (rele
 	@$(FETCH) gungraun-runner
 	cargo bench --profile $(or $(BENCH_PROFILE),release) $(LOCKED) -p spanmill-benchmarks --features bench
 
-bench-e2e: test-programs $(if $(PROGRAMS),,dist-programs) ## Measure the programs of `make dist`, or of the directory PROGRAMS, over real connections.
+# They must keep up with the programs that they measure.
+measuring-programs:
+	$(BUILD_LIKE_TESTS) $(OPTIMIZED) -p spanmill-integration
+
+bench-e2e: measuring-programs $(if $(PROGRAMS),,dist-programs) ## Measure the programs of `make dist`, or of the directory PROGRAMS, over real connections.
 	@$(FETCH) kafka $(if $(findstring --only,$(BENCH_ARGS)),$(if $(findstring everyday,$(BENCH_ARGS)),otelcol-optimized),otelcol-optimized) || true
 	$(TARGET_DIR)/debug/bench_e2e --spanmill $(or $(PROGRAMS),$(DIST_BIN))/spanmill \
 	  --spangen $(or $(PROGRAMS),$(DIST_BIN))/spangen $(BENCH_ARGS)
@@ -259,7 +263,7 @@ soak-faults: test-programs ## Cause random faults in a cluster for SOAK_DURATION
 	SPANMILL_SOAK_DURATION=$(or $(SOAK_DURATION),20m) SPANMILL_SOAK_SEED=$(or $(SOAK_SEED),1) \
 	  cargo nextest run $(ALL_TESTS) --profile soak --no-capture random_faults::
 
-soak-tenants: test-programs $(if $(PROGRAMS),,dist-programs) ## Measure how much one tenant slows down others, in 256 and 512 MiB (needs the right to create cgroups).
+soak-tenants: measuring-programs $(if $(PROGRAMS),,dist-programs) ## Measure how much one tenant slows down others, in 256 and 512 MiB (needs the right to create cgroups).
 	@$(FETCH) slowhttptest
 	SPANMILL_BIN_DIR=$(abspath $(or $(PROGRAMS),$(DIST_BIN))) $(TARGET_DIR)/debug/soak $(SOAK_ARGS)
 
