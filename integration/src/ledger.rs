@@ -6,6 +6,7 @@
 //! | distributor | received = pushed + rejected by reason |
 //! | generator, for each processor | received = counted + discarded by reason |
 //! | service graphs | received + taken over from other generators = counted + discarded + waiting for the other side of their call |
+//! | requests | received = counted + discarded + waiting for other spans of their trace |
 //!
 //! A reason of the processor `all` applies to each processor, except `local-blocks`: it also stores spans
 //! that are too old to be counted. Generators receive at least the spans
@@ -32,6 +33,7 @@ const COUNTED: &str = "spanmill_generator_spans_counted_total";
 const DISCARDED: &str = "spanmill_generator_spans_discarded_total";
 const TAKEN_OVER: &str = "spanmill_generator_processor_service_graphs_spans_taken_over_total";
 const WAITING: &str = "spanmill_generator_processor_service_graphs_waiting_spans";
+const WAITING_REQUESTS: &str = "spanmill_generator_processor_requests_waiting_spans";
 
 /// The log message with which a generator reports its total at the end.
 const FINAL_COUNT: &str = "spans counted since the start";
@@ -106,6 +108,7 @@ impl Ledger {
                     spans(metrics.sum(TAKEN_OVER, &[]))?,
                     spans(metrics.sum(WAITING, &[]))?,
                 ),
+                "requests" => (0, spans(metrics.sum(WAITING_REQUESTS, &[]))?),
                 _ => (0, 0),
             };
             let received = received + taken_over;

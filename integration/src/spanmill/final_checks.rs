@@ -9,7 +9,7 @@ use crate::ledger::Ledger;
 use crate::polling::eventually;
 
 impl Spanmill {
-    /// Waits until no span waits for the other side of its call, and returns the ledger.
+    /// Waits until no span waits for another one, and returns the ledger.
     ///
     /// # Errors
     ///
@@ -17,8 +17,13 @@ impl Spanmill {
     pub async fn settled(&self) -> anyhow::Result<Ledger> {
         eventually("every span to be counted or given up", || async {
             let metrics = self.metrics().await?;
-            let name = "spanmill_generator_processor_service_graphs_waiting_spans";
-            let waiting = metrics.sum(name, &[]);
+            let of = |name| {
+                metrics.sum(
+                    &format!("spanmill_generator_processor_{name}_waiting_spans"),
+                    &[],
+                )
+            };
+            let waiting = of("service_graphs") + of("requests");
             ensure!(waiting == 0.0, "{waiting} spans wait");
             Ledger::check(&metrics)
         })

@@ -73,6 +73,7 @@ fn generate(root: &Path, out: &Path) -> Result<(), Box<dyn std::error::Error>> {
             ".spanmill.v1.TenantState.activity",
             ".spanmill.v1.TenantState.positions",
             ".spanmill.v1.TenantState.edges",
+            ".spanmill.v1.TenantState.requests",
         ])
         .out_dir(out)
         .include_file("messages.rs")

@@ -179,11 +179,15 @@ impl Generator {
         self.tenants.reject_pushes();
         for (_, instance) in self.tenants.largest_last() {
             let continues = instance.is_saved_at_stop();
+            let is_saved = continues && self.tenants.state_dir.is_some();
+            if !is_saved {
+                instance.waiting_requests().flush();
+            }
             // Otherwise the next process restores the series, and collects them when it knows the time.
             if !continues || instance.clock.state() != ClockState::Unchecked {
                 instance.run_round(Some(CollectionKind::Last), None, &self.tenants);
             }
-            if !continues || self.tenants.state_dir.is_none() {
+            if !is_saved {
                 instance.waiting_spans().log_unsaved();
             }
         }

@@ -34,6 +34,7 @@ pub struct GeneratorMetrics {
     registry: RegistryMetrics,
     active_processors: Family<ByProcessor, Gauge>,
     edges: EdgeFamilies,
+    waiting_requests: Family<ByTenant, Gauge>,
     kafka_delay: Family<ByTenant, Gauge>,
     pub(crate) collection_delay: Gauge,
     spans_sanitized: Family<ByTenant, Counter>,
@@ -99,6 +100,10 @@ impl GeneratorMetrics {
             active_processors: registry.add(
                 "active_processors",
                 "Whether a processor is on for the tenant (1) or off (0)",
+            ),
+            waiting_requests: registry.add(
+                "processor_requests_waiting_spans",
+                "Spans that wait for others of their trace, which show whether they are requests",
             ),
             kafka_delay: registry.add(
                 "kafka_delay_seconds",

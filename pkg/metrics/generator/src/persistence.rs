@@ -246,7 +246,10 @@ fn restore_once(
     homes: Option<&Homes>,
     directory: &TenantDir,
 ) -> Result<Option<SnapshotStats>, LoadError> {
-    let restore_edges = |instance: &Instance| instance.waiting_spans().restore_file(directory);
+    let restore_edges = |instance: &Instance| {
+        instance.waiting_spans().restore_file(directory);
+        instance.waiting_requests().restore_file(directory);
+    };
     let registry = directory.read(StateFile::Registry)?;
     if registry.is_empty() {
         // The series of a cluster are read when this generator becomes the home again.

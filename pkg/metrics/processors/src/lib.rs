@@ -7,7 +7,7 @@
 //! [`api::processors`] declares the processors, and [`Processors`] has their code for one version of the settings.
 //!
 //! The processors share these steps: [`attributes`] extracts values, `span_filter` selects spans, `span_multiplier` weighs
-//! them, `span_status` decides which have failed, and [`labels`] names their series.
+//! them, `span_status` decides which have failed, and [`labels`] names their series. The [`request_store`] finds the spans that are requests.
 //! [`problems`] and [`query_counters`] write series without reading pushes.
 
 pub mod attributes;
@@ -17,6 +17,7 @@ pub(crate) mod host_info;
 pub mod labels;
 pub mod problems;
 pub mod query_counters;
+pub mod request_store;
 pub mod rule;
 pub mod service_graphs;
 mod shared;
@@ -28,8 +29,6 @@ pub(crate) mod span_multiplier;
 pub mod span_reading;
 mod span_status;
 pub mod time_slack;
-
-use std::sync::Arc;
 
 use api::processors::ProcessorKind;
 use otlp::Span;
@@ -43,7 +42,6 @@ use self::span_metrics::SpanMetrics;
 use self::span_metrics::requests::Requests;
 use self::span_metrics::separate_counter::SeparateCounter;
 use self::span_metrics::target_info::TargetInfo;
-use self::span_reading::nesting::Nesting;
 use crate::attributes::{Values, WantedKeys};
 use crate::labels::possible_labels::PossibleLabels;
 use crate::rule::Rule;
@@ -90,8 +88,6 @@ pub struct Tables {
     pub(crate) hosts: Option<TableId>,
     /// Requests, failures and their durations.
     pub requests: Option<TableId>,
-    /// The state that classifies nested requests across pushes, for that table.
-    pub(crate) nesting: Option<Arc<Nesting>>,
     /// The gauge that is 1 for each problem.
     pub problems: Option<TableId>,
     /// The schemas whose additional buckets wait for room under the series limit.
@@ -107,13 +103,6 @@ pub struct LabelledTables<'t> {
     pub tables: Vec<&'t TableId>,
     /// The labels that their series can have; `None` if they are off.
     pub labels: Option<PossibleLabels>,
-}
-
-impl Tables {
-    /// Takes over what the tables of another registry know about requests whose outer spans are still to come.
-    pub fn continue_requests(&mut self, before: &Self) {
-        self.nesting.clone_from(&before.nesting);
-    }
 }
 
 impl Processors {
@@ -183,10 +172,6 @@ impl Processors {
                 self.request_metrics().map(|it| fitting(it.schema())),
                 &before.requests,
             ),
-            nesting: self
-                .requests
-                .as_ref()
-                .map(|_| before.nesting.clone().unwrap_or_default()),
             postponed,
         }
     }

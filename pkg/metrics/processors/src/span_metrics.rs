@@ -22,10 +22,10 @@ use crate::attributes::id_padding::padded;
 use crate::attributes::{Values, WantedKeys};
 use crate::labels::lane_key_encoding::key_of_settings;
 use crate::labels::possible_labels::PossibleLabels;
+use crate::request_store::SpanClassifier;
 use crate::rule::Rule;
 use crate::span_filter::{FilterMemo, SpanFilter};
 use crate::span_multiplier::SpanMultiplier;
-use crate::span_reading::span_classes::SpanClassifier;
 
 const NANOS_PER_SECOND: f64 = 1e9;
 
@@ -50,8 +50,8 @@ pub struct SpanMetrics {
     /// The length of the unit of durations, in nanoseconds.
     unit_nanos: f64,
     hasher: KeyHasher,
-    /// The first part of all lane keys.
-    settings_key: LaneKey,
+    /// The first part of all lane keys. It differs between settings that make other labels.
+    pub settings_key: LaneKey,
 }
 
 /// The metrics in the table of spans. Tempo calls each of them a subprocessor.
@@ -110,7 +110,7 @@ impl SpanMetrics {
             ),
             settings_key: key_of_settings(&dimensions),
             dimensions,
-            classifier: SpanClassifier::new(wanted),
+            classifier: SpanClassifier::new(config, wanted),
             sanitization_estimate: (sanitization != SpanNameSanitization::Off).then(|| {
                 let are_templates = sanitization == SpanNameSanitization::Enabled;
                 SanitizationEstimate::new(&settings.span_name_label, are_templates)

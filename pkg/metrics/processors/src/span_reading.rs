@@ -5,22 +5,20 @@
 //! a lane key for the first time; then the span is parsed again.
 
 mod apply_updates;
-pub(crate) mod nesting;
 mod request_updates;
 mod separate_counters;
 mod span_acceptance;
-pub(crate) mod span_classes;
 
 use api::processors::{PerProcessor, ProcessorKind};
 use otlp::fields::resource;
 use otlp::{AnyValue, Request, ResourceSpans, ScopeSpans, Span, WireError};
 use registry::{InvalidLabels, LaneKey, Update};
 use telemetry::Expected as _;
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Processors;
 use crate::attributes::{KeySet, Values};
 use crate::filter_watch::FilterResult;
+use crate::request_store::ClassifiedSpan;
 use crate::service_graphs::{HalfEdge, Outcome, ResourceSide, ServiceGraphs};
 use crate::span_filter::FilterMemo;
 use crate::span_ledger::{DiscardReason, Ledger};
@@ -32,7 +30,6 @@ use self::request_updates::RequestUpdates;
 use self::separate_counters::CounterUpdates;
 use self::span_acceptance::SpanAcceptance;
 pub use self::span_acceptance::StoredSpans;
-use self::span_classes::ClassifiedSpan;
 
 /// The size of a small span in bytes, to estimate how many spans a request has. Buffers start with
 /// that capacity: memory that is never written costs nothing, but growing copies the buffer.
@@ -48,7 +45,7 @@ pub struct ProcessedPush<'a, 'p> {
     acceptance: SpanAcceptance,
     /// The outcome of each span so far.
     pub ledger: Ledger,
-    /// Whether a lane did not know the key of one of the updates of span metrics or requests.
+    /// Whether the key of one of the updates of span metrics or requests was new.
     pub has_new_keys: bool,
     span_updates: Vec<Update>,
     /// The encoded span of each update, and its resource.
@@ -95,8 +92,8 @@ struct CurrentResource<'a> {
     calls_key: LaneKey,
     events_key: LaneKey,
     requests_key: LaneKey,
-    /// The hash of its service's name, if the processor `requests` is on.
-    service: u64,
+    /// The hash of its service, if the processor `requests` is on.
+    service: u32,
     range: ResourceRange,
     has_target: bool,
     side: ResourceSide,
@@ -130,13 +127,7 @@ impl CurrentResource<'_> {
     fn set_keys(&mut self, processors: &Processors, values: Values<'_, '_>, scratch: &mut Vec<u8>) {
         if let Some(requests) = &processors.requests {
             self.requests_key = requests.metrics.resource_key(values, scratch);
-            self.service = xxh3_64(
-                requests
-                    .metrics
-                    .classifier
-                    .service(values)
-                    .unwrap_or_default(),
-            );
+            self.service = requests.metrics.classifier.service(values, scratch);
         }
         if let Some(span_metrics) = &processors.span_metrics {
             self.key = span_metrics.resource_key(values, scratch);

@@ -202,6 +202,7 @@ impl ProcessorKind {
                     DiscardReason::NoRequest,
                     DiscardReason::RequestsFiltered,
                     DiscardReason::InvalidUtf8,
+                    DiscardReason::HandedOver,
                 ],
             },
             Self::LocalBlocks => Declaration {

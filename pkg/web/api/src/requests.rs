@@ -61,23 +61,11 @@ pub enum Response {
     Refusal,
 }
 
-/// The place of a span among those of its service.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Place {
-    /// Work enters the service by it: it is the outermost server or consumer span, or an internal root span.
-    Request,
-    /// A server span whose parent is in its process, but not in its push.
-    Inner,
-    /// Any other span.
-    #[default]
-    Other,
-}
-
 /// The role and outcome of a span, which the labels of its series do not show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpanClass {
     /// Whether it is a request.
-    pub place: Place,
+    pub is_request: bool,
     /// The class of its response.
     pub response: Response,
     /// See [`Response::is_failure`].

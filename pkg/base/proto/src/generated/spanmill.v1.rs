@@ -194,6 +194,8 @@ pub struct TenantState {
     pub series: u64,
     #[prost(bytes = "vec", tag = "31")]
     pub baselines: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bytes = "bytes", tag = "32")]
+    pub requests: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScrapeMark {

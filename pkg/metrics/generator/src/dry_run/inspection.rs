@@ -180,9 +180,10 @@ impl Inspection {
 
     /// Returns the time at which the last recorded span has waited for long enough.
     pub(crate) fn ends_ms(&self) -> i64 {
-        let wait = match self.aggregator.processors.service_graphs {
-            Some(_) => self.config.processor.service_graphs.wait.as_millis(),
-            None => 0,
+        let own = &self.aggregator;
+        let wait = match own.edge_rules().is_some() || own.request_rules().is_some() {
+            true => self.config.processor.service_graphs.wait.as_millis(),
+            false => 0,
         };
         let wait = i64::try_from(wait).unwrap_or(i64::MAX).min(MAX_PAIRING_MS);
         self.recording_ends_ms().saturating_add(wait)
@@ -260,7 +261,8 @@ impl Inspection {
         let Ok(mut read) = read else {
             return Ledger::default();
         };
-        let (series, waiting) = ((&*own.registry, &own.tables), (&*own.edges, now_ms));
+        let series = (&*own.registry, &own.tables);
+        let waiting = (&*own.edges, &*own.requests, now_ms);
         read.apply(series, now_ms, waiting, |edges, ledger| {
             ledger.merge(&self.count_edges(edges, now_ms));
         });
@@ -287,10 +289,11 @@ impl Inspection {
         ledger
     }
 
-    /// Expires spans that have waited for too long, and returns how many still wait.
-    pub(crate) fn expire(&self, now_ms: i64) -> u64 {
+    /// Expires spans that have waited for too long.
+    pub(crate) fn expire(&self, now_ms: i64) {
         let (edges, rules) = (&self.aggregator.edges, self.aggregator.edge_rules());
         self.settle(rules.map(|rules| edges.expire(rules, now_ms)), now_ms);
-        edges.waiting_spans()
+        let requests = self.aggregator.expire_requests(now_ms);
+        self.recorded.lock().ledger.merge(&requests);
     }
 }

@@ -23,7 +23,8 @@ pub(crate) fn report(
     inspection: &Inspection,
     now_ms: i64,
 ) -> InspectionReport {
-    let waiting = inspection.expire(now_ms);
+    inspection.expire(now_ms);
+    let own = &inspection.aggregator;
     // The measurement and the explanations run without the lock, so that pushes do not wait.
     let mut overflow = inspection.recorded.lock().overflow;
     if overflow.is_due(now_ms, inspection.ends_ms()) {
@@ -34,11 +35,11 @@ pub(crate) fn report(
     let recorded = inspection.recorded.lock();
     let (ledger, processors) = (&recorded.ledger, &inspection.aggregator.processors);
     let processor = |kind: ProcessorKind| {
-        // The share is measured only for these, and only spans of edges wait.
+        // The share is measured only for these.
         let (share, waiting) = match kind {
             ProcessorKind::SpanMetrics => (overflow.span_metrics, 0),
-            ProcessorKind::ServiceGraphs => (overflow.service_graphs, waiting),
-            ProcessorKind::Requests => (overflow.requests, 0),
+            ProcessorKind::ServiceGraphs => (overflow.service_graphs, own.edges.waiting_spans()),
+            ProcessorKind::Requests => (overflow.requests, own.requests.waiting_spans()),
             _ => (0.0, 0),
         };
         InspectedProcessor {

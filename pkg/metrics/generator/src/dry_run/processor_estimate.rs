@@ -113,6 +113,7 @@ impl Shadow {
     pub(crate) fn result(&self, spans: u64, now_ms: i64) -> TrialResult {
         let survey = |aggregator: &Aggregator| {
             aggregator.expire_edges(now_ms);
+            aggregator.expire_requests(now_ms);
             aggregator.registry.survey(&[])
         };
         TrialResult {

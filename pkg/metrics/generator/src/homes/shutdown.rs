@@ -102,6 +102,9 @@ impl Homes {
             };
             instance.waiting_spans().expire();
             let has_no_future = is_permanent || !instance.is_saved_at_stop();
+            if has_no_future || self.tenants.state_dir.is_none() {
+                instance.waiting_requests().flush();
+            }
             self.with_tenant(&tenant, now, |step| {
                 // A full generator continues the series when it has room.
                 let may_wait = step.order.iter().any(|id| step.host.is_full(id));

@@ -185,7 +185,10 @@ impl Homes {
             true => directory.replace_home(&saved, HOME_SEED, || {})?,
             false => directory.save(StateFile::Home, &saved, HOME_SEED)?,
         };
-        waiting.map_or(Ok(()), |waiting| waiting.save_file(directory))?;
+        if let Some((waiting, instance)) = waiting.zip(instance.as_ref()) {
+            waiting.save_file(directory)?;
+            instance.waiting_requests().save_file(directory)?;
+        }
         Ok(true)
     }
 }

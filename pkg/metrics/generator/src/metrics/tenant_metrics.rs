@@ -10,6 +10,7 @@ use parking_lot::RwLock;
 use processors::span_ledger::{DiscardReason, Discarded, Ledger};
 use processors::span_metrics::sanitization_estimate::SanitizationStats;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
 use telemetry::gauge_value;
 
 use super::edge_store_metrics::EdgeMetrics;
@@ -55,6 +56,8 @@ pub(crate) struct TenantMetrics {
     discarded: DiscardCounters,
     processors: PerProcessor<ArcSwapOption<ProcessorMetrics>>,
     edges: ArcSwapOption<EdgeMetrics>,
+    /// It is exported while the processor `requests` is on.
+    waiting_requests: ArcSwapOption<Gauge>,
     invalid_weights: Counter,
     pub(crate) registry: TenantRegistryMetrics,
 }
@@ -82,6 +85,7 @@ impl TenantMetrics {
             discarded: DiscardCounters::new(families, &tenant, ALL, REASONS_BEFORE_PROCESSORS),
             processors: Default::default(),
             edges: ArcSwapOption::empty(),
+            waiting_requests: ArcSwapOption::empty(),
             invalid_weights: families.invalid_weights.get_or_create_owned(&tenant),
             registry: families.registry.for_tenant(&tenant),
             families: families.clone(),
@@ -159,6 +163,14 @@ impl TenantMetrics {
                 metrics.store(Some(Arc::new(self.add_processor(processor))));
             }
         }
+        let family = &self.families.waiting_requests;
+        if !is_on(ProcessorKind::Requests) {
+            self.waiting_requests.store(None);
+            family.remove(&self.tenant);
+        } else if self.waiting_requests.load().is_none() {
+            let gauge = family.get_or_create_owned(&self.tenant);
+            self.waiting_requests.store(Some(Arc::new(gauge)));
+        }
         if !is_on(ProcessorKind::ServiceGraphs) {
             self.edges.store(None);
             self.families.edges.remove(&self.tenant);
@@ -217,6 +229,13 @@ impl TenantMetrics {
         if let Some(edges) = &*self.edges.load() {
             edges.items.set(items);
             edges.waiting_spans.set(gauge_value(waiting_spans));
+        }
+    }
+
+    /// Updates the number of spans that wait in the request store.
+    pub(crate) fn waiting_requests(&self, spans: u64) {
+        if let Some(gauge) = &*self.waiting_requests.load() {
+            gauge.set(gauge_value(spans));
         }
     }
 
@@ -300,6 +319,7 @@ impl Drop for TenantMetrics {
             family.remove(&self.tenant);
         }
         families.edges.remove(&self.tenant);
+        families.waiting_requests.remove(&self.tenant);
         for processor in ProcessorKind::all() {
             self.remove_processor(processor);
             let labels = self.by_processor(processor);

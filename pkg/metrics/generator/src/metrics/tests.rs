@@ -66,6 +66,7 @@ fn exported_names_and_labels_are_stable() {
         },
     );
     tenant.edges(12, 11);
+    tenant.waiting_requests(20);
     tenant.usage(Some(11));
     tenant.kafka_delay(Some(19_500));
     tenant.edge_store_bytes(1_300);
@@ -125,6 +126,7 @@ fn exported_names_and_labels_are_stable() {
         "spans_discarded_total{tenant=\"acme\",processor=\"local-blocks\",reason=\"not_written\"} 6",
         "processor_service_graphs_edges{tenant=\"acme\"} 12",
         "processor_service_graphs_waiting_spans{tenant=\"acme\"} 11",
+        "processor_requests_waiting_spans{tenant=\"acme\"} 20",
         "processor_service_graphs_store_bytes{tenant=\"acme\"} 1300",
         "processor_service_graphs_spans_taken_over_total{tenant=\"acme\"} 18",
         "spans_discarded_total{tenant=\"acme\",processor=\"service-graphs\",reason=\"handed_over\"} 8",

@@ -11,6 +11,7 @@ use diagnostics::TenantSeries;
 use model::{LabelSet, TenantId};
 use overrides::TenantConfig;
 use processors::query_counters::QueryCounters;
+use processors::request_store::{Decisions, RequestRules, RequestStore};
 use processors::service_graphs::{EdgeLabels, EdgeRules, EdgeStore, EdgeUpdates};
 use processors::span_ledger::Ledger;
 use processors::span_metrics::sanitization_estimate::SanitizationEstimate;
@@ -40,6 +41,8 @@ pub(crate) struct Aggregator {
     pub(crate) query_counters: QueryCounters,
     /// The spans that wait for their counterpart in the service graph.
     pub(crate) edges: Arc<EdgeStore>,
+    /// The spans of recent traces, for the processor `requests`.
+    pub(crate) requests: Arc<RequestStore>,
     /// The external labels of the settings.
     pub(crate) external_labels: Vec<(String, String)>,
     /// The number of its predecessors.
@@ -111,12 +114,11 @@ impl Aggregator {
     /// Returns the successor with another registry.
     pub(crate) fn with_registry(&self, registry: Registry, now_ms: i64) -> Self {
         let (identity, config) = (self.identity.clone(), Arc::clone(&self.config));
-        let mut next = Self::new(identity, config, registry, now_ms);
-        next.tables.continue_requests(&self.tables);
         Self {
             edges: Arc::clone(&self.edges),
+            requests: Arc::clone(&self.requests),
             version: self.version + 1,
-            ..next
+            ..Self::new(identity, config, registry, now_ms)
         }
     }
 
@@ -135,6 +137,7 @@ impl Aggregator {
             tables: processors.tables(&registry, tables, now_ms),
             query_counters: QueryCounters::new(&config, &registry, counters, now_ms),
             edges: before.map_or_else(Arc::default, |before| Arc::clone(&before.edges)),
+            requests: before.map_or_else(Arc::default, |before| Arc::clone(&before.requests)),
             version: before.map_or(0, |before| before.version + 1),
             has_outdated_labels: *registry.external_labels() != *external_labels,
             external_labels,
@@ -182,7 +185,8 @@ impl Aggregator {
         now_ms: i64,
         arrival_ms: i64,
     ) {
-        let (series, waiting) = ((&*self.registry, &self.tables), (&*self.edges, arrival_ms));
+        let series = (&*self.registry, &self.tables);
+        let waiting = (&*self.edges, &*self.requests, arrival_ms);
         push.apply(series, now_ms, waiting, |edges, ledger| {
             self.count_edges(&edges, now_ms, ledger);
         });
@@ -245,6 +249,34 @@ impl Aggregator {
             self.count_edges(&self.edges.expire(rules, now_ms), now_ms, &mut ledger);
         }
         ledger
+    }
+
+    /// Returns the settings of the request store; `None` without the processor `requests`.
+    pub(crate) fn request_rules(&self) -> Option<RequestRules> {
+        Some(self.processors.requests.as_ref()?.rules)
+    }
+
+    /// Counts requests that the store has decided, and returns the outcome of their spans.
+    pub(crate) fn count_requests(&self, decisions: &Decisions, now_ms: i64) -> Ledger {
+        let mut ledger = Ledger::default();
+        if let Some(table) = self.tables.requests.as_ref().expected() {
+            decisions.count(&self.registry, table, now_ms, &mut ledger);
+        }
+        ledger
+    }
+
+    /// Counts the requests whose wait is over, and returns the outcome of their spans.
+    pub(crate) fn expire_requests(&self, now_ms: i64) -> Ledger {
+        let expired = self
+            .request_rules()
+            .map(|rules| self.requests.expire(rules, now_ms));
+        expired.map_or_else(Ledger::default, |it| self.count_requests(&it, now_ms))
+    }
+
+    /// Returns whether other processors give requests the same labels.
+    pub(crate) fn labels_requests_like(&self, other: &Processors) -> bool {
+        let key = |it: &Processors| Some(it.requests.as_ref()?.metrics.settings_key);
+        key(&self.processors) == key(other)
     }
 
     /// Returns the estimator for span names, if the settings ask for one.

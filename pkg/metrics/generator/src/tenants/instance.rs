@@ -17,6 +17,8 @@ mod state;
 mod status;
 mod stream_clock;
 mod stream_records;
+mod tallies;
+mod waiting_requests;
 mod waiting_spans;
 mod warnings;
 
@@ -28,7 +30,8 @@ use diagnostics::{Activity, ActivityReport, InspectionReport};
 use model::{Clock, TenantId};
 use overrides::{Overrides, TenantConfig};
 use parking_lot::Mutex;
-use processors::problems;
+use processors::request_store::RequestSample;
+use processors::{Processors, problems};
 use registry::{Limits, Registry, RegistryStats, SnapshotHeader};
 use span_store::SpanStore;
 
@@ -40,6 +43,7 @@ use self::scrape_marks::ScrapeMarks;
 pub(crate) use self::state::{restore_series, saved_labels};
 use self::status::Status;
 pub use self::status::{TenantLoad, TenantOverview};
+use self::waiting_requests::WaitingRequests;
 pub use self::waiting_spans::ImportEdgesError;
 use self::waiting_spans::WaitingSpans;
 use self::warnings::Warnings;
@@ -72,6 +76,8 @@ pub(crate) struct Instance {
     pub(crate) shadow: ArcSwapOption<Shadow>,
     pub(crate) inspections: Inspections,
     pub(crate) activity: Activity,
+    /// The traces from which the activity learns which series of span metrics have requests.
+    request_sample: RequestSample,
     pub(crate) scrape_marks: ScrapeMarks,
     pub(crate) usage: Meter,
     counters: PushCounters,
@@ -118,6 +124,7 @@ impl Instance {
             files: Mutex::default(),
             shadow: ArcSwapOption::empty(),
             inspections: Inspections::default(),
+            request_sample: RequestSample::default(),
             scrape_marks: ScrapeMarks::default(),
             usage: Meter::new(tenant, dependencies.usage.clone()),
             counters: PushCounters::default(),
@@ -150,6 +157,10 @@ impl Instance {
 
     pub(crate) fn waiting_spans(&self) -> WaitingSpans<'_> {
         WaitingSpans(self)
+    }
+
+    pub(crate) fn waiting_requests(&self) -> WaitingRequests<'_> {
+        WaitingRequests(self)
     }
 
     /// Runs an operation that adds to the registry. The registry is not replaced until it returns.
@@ -198,7 +209,15 @@ impl Instance {
         if let Some(deduplicator) = &exclusive.ingest().deduplicator {
             deduplicator.set_slack(config.ingestion_time_range_slack);
         }
+        // Waiting requests have their labels already, so they must count before series with those labels end.
+        if before.requests.items() > 0 && !before.labels_requests_like(&Processors::shared(&config))
+        {
+            self.waiting_requests().flush_to(&before);
+        }
         let next = Arc::new(before.with_config(config, self.tenant_time().ms()));
+        if before.request_rules().is_none() {
+            next.requests.clear();
+        }
         if before.edge_rules().is_none() {
             // Pushes that were in progress when service graphs were switched off may have left
             // some.
@@ -228,6 +247,7 @@ impl Instance {
     pub(crate) fn collect(&self, kind: CollectionKind) -> Option<Collected> {
         // Expiry comes first, so that this collection has the calls that count without a counterpart.
         self.waiting_spans().expire();
+        self.expire_sample();
         self.with_positions(|it| it.expire(self.clock.corrected_millis()));
         let mut exclusive = self.locks.exclusive();
         if let Some(deduplicator) = &exclusive.ingest().deduplicator {
@@ -353,6 +373,7 @@ impl Instance {
             .start_series_after(TenantTime::from_ms(header.last_sample_ms));
         let aggregator = self.aggregator();
         if aggregator.processors.labelling_hash() != header.labelling {
+            self.waiting_requests().flush_to(&aggregator);
             aggregator.end_obsolete_restored_series(self.tenant_time().ms());
         }
     }
@@ -364,6 +385,7 @@ impl Instance {
         detail: Option<&str>,
     ) -> ActivityReport {
         self.waiting_spans().expire();
+        self.expire_sample();
         let (aggregator, now_ms) = (self.aggregator(), self.tenant_time().ms());
         let mut report = self
             .activity

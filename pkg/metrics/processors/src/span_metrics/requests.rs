@@ -1,14 +1,14 @@
 //! The processor `requests`: span metrics of only those spans that are requests, with a counter of failures in
 //! place of the labels for kind and status. See docs/reference/request-metrics.md.
 
-use api::requests::Place;
 use otlp::Span;
-use registry::{Metric, Update};
+use registry::Metric;
 use tenant_config::{Processor, SpanMetricsConfig, TenantConfig, requests};
 
 use super::SpanMetrics;
 use super::metric_definitions::{calls_metric, duration_metric};
 use crate::attributes::{Values, WantedKeys};
+use crate::request_store::RequestRules;
 use crate::rule::Rule;
 use crate::span_status::SpanStatus;
 
@@ -17,6 +17,8 @@ use crate::span_status::SpanStatus;
 pub struct Requests {
     /// Filters, weighs and labels the requests.
     pub metrics: SpanMetrics,
+    /// The settings of the store in which they wait.
+    pub rules: RequestRules,
     /// The tenant's settings, with those of this processor in place of span metrics.
     config: TenantConfig,
 }
@@ -52,7 +54,11 @@ impl Requests {
         }
         // It is state of one tenant, and tenants with equal settings share their processors.
         metrics.sanitization_estimate = None;
-        Some(Box::new(Self { metrics, config }))
+        Some(Box::new(Self {
+            metrics,
+            rules: RequestRules::new(&config),
+            config,
+        }))
     }
 
     /// Returns the settings that name its metrics and labels.
@@ -60,26 +66,18 @@ impl Requests {
         &self.config.processor.span_metrics
     }
 
-    /// Inserts the counter of failures between the calls and the duration of an update of span metrics.
-    #[inline]
-    pub(crate) fn with_outcome(mut update: Update, is_failed: bool) -> Update {
-        update.values[2] = update.values[1];
-        update.values[1] = if is_failed { update.weight } else { 0.0 };
-        update
-    }
-
-    /// Returns the result of each rule for a span.
+    /// Returns the result of each rule that needs no other span of the trace.
     pub(crate) fn explain(
         &self,
         span: &Span<'_>,
         values: Values<'_, '_>,
         status: SpanStatus,
     ) -> Vec<Rule> {
-        let class = self.metrics.classifier.classify(span, values, status).class;
-        if class.place != Place::Request {
-            let finding = "no server span, consumer span or internal root span: no request";
-            return vec![Rule::new("span kind", finding)];
+        let classified = self.metrics.classifier.classify(span, values, status);
+        if !classified.role.may_count() {
+            return Vec::new();
         }
+        let class = classified.class;
         let outcome = match (class.is_failed, status.is_error()) {
             (true, true) => "is error: failed",
             (true, false) => "is unset, but an attribute shows a server error: failed",
@@ -88,17 +86,8 @@ impl Requests {
             }
             (false, false) => "is no error: not failed",
         };
-        let mut rules = vec![
-            Rule::new(
-                "span kind",
-                "a request, unless another span of its service counts for it",
-            ),
-            Rule::new("status", outcome),
-        ];
+        let mut rules = vec![Rule::new("status", outcome)];
         rules.extend(self.metrics.explain(&self.config, span, values));
         rules
     }
 }
-
-#[cfg(test)]
-mod tests;

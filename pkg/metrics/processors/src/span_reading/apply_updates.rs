@@ -9,21 +9,22 @@ use telemetry::Expected as _;
 use super::{ProcessedPush, ResourceRange};
 use crate::Tables;
 use crate::attributes::Values;
+use crate::request_store::RequestStore;
 use crate::service_graphs::{EdgeStore, EdgeUpdates};
 use crate::span_ledger::{DiscardReason, Ledger};
 
 impl<'a> ProcessedPush<'a, '_> {
-    /// Applies the updates of all processors, and completes the ledger. Spans wait in `store` from `arrival_ms` on.
+    /// Applies the updates of all processors, and completes the ledger. Spans wait in the stores from `arrival_ms` on.
     /// `count_edges` gets the edges that they complete, because expiry has to count edges, too.
     pub fn apply(
         &mut self,
         (registry, tables): (&Registry, &Tables),
         now_ms: i64,
-        (store, arrival_ms): (&EdgeStore, i64),
+        (store, requests, arrival_ms): (&EdgeStore, &RequestStore, i64),
         count_edges: impl FnOnce(EdgeUpdates, &mut Ledger),
     ) {
         // Requests come first, so that they get the last room under a limit.
-        self.apply_requests(registry, tables, now_ms);
+        self.apply_requests((registry, tables), now_ms, (requests, arrival_ms));
         self.apply_span_metrics(registry, tables, now_ms);
         if let Some(edges) = self.match_half_edges(store, arrival_ms) {
             count_edges(edges, &mut self.ledger);

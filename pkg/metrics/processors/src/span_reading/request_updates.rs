@@ -1,30 +1,36 @@
-//! The updates of the processor `requests` in one push.
+//! Passes the spans of one push to the request store, for the processor `requests`, and to the sample for the pages.
 
 use api::processors::ProcessorKind;
-use api::requests::{Place, SpanClass};
+use api::requests::SpanClass;
 use model::LabelSetBuf;
 use otlp::Span;
-use registry::{InvalidLabels, KeyHasher, LaneKey, Registry, Update};
+use registry::{InvalidLabels, KeyHasher, LaneKey, Registry};
+use telemetry::Expected as _;
+use tenant_config::TenantConfig;
 
-use super::span_classes::{ClassifiedSpan, Role};
 use super::{CurrentResource, ProcessedPush, ResourceRange};
 use crate::Tables;
 use crate::attributes::Values;
+use crate::request_store::{
+    Decisions, ExplainedRequests, RequestSample, RequestStore, Role, SampledSpan, SpanFacts, flag,
+};
 use crate::span_fields::kind;
-use crate::span_ledger::DiscardReason;
+use crate::span_filter::FilterMemo;
 use crate::span_metrics::requests::Requests;
 use crate::span_status::SpanStatus;
 
 #[derive(Debug)]
 pub(super) struct RequestUpdates<'a> {
-    /// All spans but calls. Filtered ones are among them, or the spans inside them would become requests.
-    spans: Vec<ClassifiedSpan>,
-    /// The hash of each span's service.
-    services: Vec<u64>,
-    /// The updates of the spans that may be requests. Their `order` is the position in `spans`.
-    updates: Vec<Update>,
+    /// All spans, each with the lane key of its series if it may count.
+    spans: Vec<(SpanFacts, LaneKey)>,
     /// The encoded span and the resource for each of `spans`.
     sources: Vec<(&'a [u8], ResourceRange)>,
+    /// The filter's results for spans that are seldom requests. They are no sign of a wrong filter.
+    memo_of_steps: FilterMemo,
+    /// What the store has decided during this push, also about earlier spans.
+    decisions: Decisions,
+    /// Whether an explanation has set the decisions.
+    is_explained: bool,
     errors: Vec<CallError<'a>>,
 }
 
@@ -43,9 +49,10 @@ impl RequestUpdates<'_> {
     pub(super) fn with_capacity(spans: usize) -> Self {
         Self {
             spans: Vec::with_capacity(spans),
-            services: Vec::with_capacity(spans),
-            updates: Vec::with_capacity(spans),
             sources: Vec::with_capacity(spans),
+            memo_of_steps: FilterMemo::default(),
+            decisions: Decisions::default(),
+            is_explained: false,
             errors: Vec::new(),
         }
     }
@@ -65,7 +72,7 @@ impl<'a> ProcessedPush<'a, '_> {
             resource: current.range.of(&self.resource_values),
             span: &self.span_values,
         };
-        let mut classified = requests.metrics.classifier.classify(span, values, status);
+        let classified = requests.metrics.classifier.classify(span, values, status);
         if (status.is_error() || classified.class.is_failed)
             && matches!(span.kind, kind::CLIENT | kind::SERVER)
             && self.processors.span_metrics.is_none()
@@ -86,108 +93,161 @@ impl<'a> ProcessedPush<'a, '_> {
                 source: (span.message, current.range),
             });
         }
-        if classified.role == Role::Caller {
-            return;
+        let (mut facts, mut key) = (classified.facts(span, current.service), LaneKey::default());
+        if classified.role.may_count() {
+            let (is_weight_invalid, memo) = match classified.role {
+                Role::Internal if !classified.class.is_request => {
+                    (&mut false, &mut self.requests.memo_of_steps)
+                }
+                _ => (
+                    &mut self.is_weight_invalid,
+                    &mut self.filter_memos[ProcessorKind::Requests],
+                ),
+            };
+            let (resource, scratch) = (current.requests_key, &mut self.scratch);
+            let update =
+                requests
+                    .metrics
+                    .process(span, values, resource, scratch, is_weight_invalid, memo);
+            facts.set_if(flag::EXCLUDED, update.is_none());
+            if let Some(update) = update {
+                (key, facts.weight) = (update.key, update.weight);
+            }
         }
-        let own = &mut self.requests;
-        if classified.class.place == Place::Request
-            && let Some(mut update) = requests.metrics.process(
-                span,
-                values,
-                current.requests_key,
-                &mut self.scratch,
-                &mut self.is_weight_invalid,
-                &mut self.filter_memos[ProcessorKind::Requests],
-            )
-        {
-            update.order = own.spans.len() as u32;
-            own.updates
-                .push(Requests::with_outcome(update, classified.class.is_failed));
-        }
-        classified.id ^= current.service;
-        classified.parent_id ^= current.service;
-        own.spans.push(classified);
-        own.services.push(current.service);
-        own.sources.push((span.message, current.range));
+        self.requests.spans.push((facts, key));
+        self.requests.sources.push((span.message, current.range));
     }
 
-    pub(super) fn apply_requests(&mut self, registry: &Registry, tables: &Tables, now_ms: i64) {
-        let (Some(table), Some(nesting)) = (&tables.requests, &tables.nesting) else {
+    pub(super) fn apply_requests(
+        &mut self,
+        (registry, tables): (&Registry, &Tables),
+        now_ms: i64,
+        (store, arrival_ms): (&RequestStore, i64),
+    ) {
+        let (Some(requests), Some(table)) = (&self.processors.requests, &tables.requests) else {
             return;
         };
-        let own = &mut self.requests;
-        nesting.settle(&mut own.spans, &own.services, now_ms);
-        let is_request = |span: &ClassifiedSpan| span.class.place == Place::Request;
-        own.updates
-            .retain(|it| own.spans.get(it.order as usize).is_some_and(is_request));
-        let requests = own.spans.iter().filter(|it| is_request(it)).count() as u64;
-        let filtered = requests - own.updates.len() as u64;
-        let mut has_new_keys = false;
-        let applied = registry.apply(table, &self.requests.updates, now_ms, |index, labels| {
-            has_new_keys = true;
-            self.write_request_labels(index, labels)
-        });
-        self.has_new_keys |= has_new_keys;
-        self.ledger.overflowed += applied.overflowed;
-        let ledger = &mut self.ledger[ProcessorKind::Requests];
-        ledger.applied(applied);
-        ledger
-            .discarded
-            .add(DiscardReason::RequestsFiltered, filtered);
-        ledger
-            .discarded
-            .add(DiscardReason::NoRequest, self.accepted_spans - requests);
+        if !self.requests.is_explained {
+            let mut has_new_keys = false;
+            let decisions = store.offer(
+                &self.requests.spans,
+                requests.rules,
+                arrival_ms,
+                |index, labels| {
+                    has_new_keys = true;
+                    self.write_labels_of(self.requests.sources.get(index), labels)
+                },
+            );
+            self.requests.decisions = decisions;
+            self.has_new_keys |= has_new_keys;
+        }
+        let decisions = &self.requests.decisions;
+        decisions.count(registry, table, now_ms, &mut self.ledger);
     }
 
-    /// Returns the lane key, the weight and the class of each counted request. Jobs have [`Place::Other`], because
-    /// their labels do not tell them from requests that have a caller. The spans that can fail an edge follow.
-    pub fn classified_requests(&self) -> impl Iterator<Item = (LaneKey, f64, SpanClass)> {
-        let requests = self.requests.updates.iter().filter_map(|update| {
-            let mut span = *self.requests.spans.get(update.order as usize)?;
-            if span.role == Role::Internal {
-                span.class.place = Place::Other;
+    /// Returns the requests that this push has decided.
+    pub fn decided_requests(&self) -> &Decisions {
+        &self.requests.decisions
+    }
+
+    /// Returns the lane key, the weight and the class of each span that can fail an edge, unless span metrics have them.
+    pub fn classified_errors(&self) -> impl Iterator<Item = (LaneKey, f64, SpanClass)> {
+        self.requests
+            .errors
+            .iter()
+            .map(|it| (it.key, 1.0, it.class))
+    }
+
+    /// Writes the labels of one of the [`classified_errors`](Self::classified_errors). Returns whether they are valid.
+    pub fn write_error_labels(&self, index: usize, labels: &mut LabelSetBuf) -> bool {
+        self.requests
+            .errors
+            .get(index)
+            .expected()
+            .is_some_and(|error| {
+                let written = self.write_labels_of(Some(&error.source), labels);
+                labels.push(api::requests::ERROR_SIDE_LABEL, error.kind);
+                written.is_ok()
+            })
+    }
+
+    /// Returns the lane key, the weight and the class of each span that span metrics count, as the span alone shows it.
+    pub fn classified_spans(&self) -> impl Iterator<Item = (LaneKey, f64, SpanClass)> {
+        let spans = self.span_updates.iter().zip(&self.classified);
+        spans.map(|(update, span)| (update.key, update.weight, span.class))
+    }
+
+    /// Adds some traces of the [`classified_spans`](Self::classified_spans) to a sample. Returns the spans that it has
+    /// decided about, including earlier ones.
+    pub fn sample_requests(
+        &mut self,
+        sample: &RequestSample,
+        config: &TenantConfig,
+        now_ms: i64,
+    ) -> Vec<SampledSpan> {
+        let Some(span_metrics) = &self.processors.span_metrics else {
+            return Vec::new();
+        };
+        let is_sampled = sample.admit(self.span_updates.len(), config, now_ms);
+        let mut spans = Vec::new();
+        for (index, update) in self.span_updates.iter().enumerate() {
+            if is_sampled(update.trace_id)
+                && let Some((classified, (message, resource))) = self
+                    .classified
+                    .get(index)
+                    .zip(self.span_sources.get(index))
+                    .expected()
+                && let Some(span) = Span::parse(message).ok().expected()
+            {
+                let values = Values {
+                    resource: resource.of(&self.resource_values),
+                    span: &[],
+                };
+                let service = span_metrics.classifier.service(values, &mut self.scratch);
+                spans.push((classified.facts(&span, service), update.key));
             }
-            Some((update.key, update.weight, span.class))
-        });
-        let errors = self.requests.errors.iter();
-        requests.chain(errors.map(|it| (it.key, 1.0, it.class)))
+        }
+        match spans.is_empty() {
+            true => Vec::new(),
+            false => sample.offer(&spans, config, now_ms),
+        }
     }
 
-    /// Writes the labels of one of the [`classified_requests`](Self::classified_requests).
-    ///
-    /// # Errors
-    ///
-    /// [`InvalidLabels`] if a value is not UTF-8.
-    pub fn write_request_labels(
+    /// Decides about the spans of this push as if no other span of their traces came.
+    pub fn explain_requests(&self) -> ExplainedRequests {
+        let Some(requests) = &self.processors.requests else {
+            return ExplainedRequests::default();
+        };
+        let sources = &self.requests.sources;
+        ExplainedRequests::of(
+            &self.requests.spans,
+            requests.rules,
+            |index| Some(sources.get(index)?.0),
+            |index, labels| self.write_labels_of(sources.get(index), labels),
+        )
+    }
+
+    /// Gives the only span of this push the outcome that it has among the explained ones.
+    pub fn decide_as(&mut self, explained: &ExplainedRequests) {
+        if let [(message, _)] = *self.requests.sources {
+            self.requests.decisions = explained.decisions(message);
+            self.requests.is_explained = true;
+        }
+    }
+
+    fn write_labels_of(
         &self,
-        index: usize,
+        source: Option<&(&'a [u8], ResourceRange)>,
         labels: &mut LabelSetBuf,
     ) -> Result<(), InvalidLabels> {
-        let (own, requests) = (&self.requests, self.processors.requests.as_ref());
-        let source = own
-            .updates
-            .get(index)
-            .and_then(|it| own.sources.get(it.order as usize));
-        let error = index
-            .checked_sub(own.updates.len())
-            .and_then(|it| own.errors.get(it));
-        self.reparse_for_labels(source.or(error.map(|it| &it.source)), |span, values| {
-            requests
-                .ok_or(InvalidLabels)?
-                .metrics
-                .write_labels(span, values, labels)
-        })?;
-        if let Some(error) = error {
-            labels.push(api::requests::ERROR_SIDE_LABEL, error.kind);
-        }
-        Ok(())
-    }
-
-    /// Finds the requests of this push for an explanation, which then pushes its spans one by one.
-    pub fn fix_requests(mut self, tables: &Tables) {
-        if let Some(nesting) = &tables.nesting {
-            nesting.settle(&mut self.requests.spans, &self.requests.services, 0);
-            nesting.keep_places(&self.requests.spans);
-        }
+        let requests = self
+            .processors
+            .requests
+            .as_ref()
+            .expected()
+            .ok_or(InvalidLabels)?;
+        self.reparse_for_labels(source, |span, values| {
+            requests.metrics.write_labels(span, values, labels)
+        })
     }
 }

@@ -288,6 +288,7 @@ impl Reader<'_> {
             let (spans, failed) = (requests.per_second, requests.errors_per_second);
             if shares.requests > 0.0 {
                 requests.scale(shares.requests);
+                requests.errors_per_second = spans * shares.failed_requests;
                 service.requests.merge(&requests);
             }
             if !self.sides.contains_key(name) {
@@ -301,7 +302,7 @@ impl Reader<'_> {
                 }
                 Some(sides) if shares.is_served => {
                     sides.requests += spans * shares.requests;
-                    sides.failed_requests += failed * shares.requests;
+                    sides.failed_requests += spans * shares.failed_requests;
                     sides.refused_requests += refused * shares.requests;
                 }
                 _ => {}

@@ -3,14 +3,18 @@
 //!
 //! So the home also tallies the [`SpanClass`] of each span by its lane key. That gives shares for each operation, by
 //! which the counts of the series are multiplied. Shares, unlike counts, also hold for the spans of helpers.
+//!
+//! A class has only what a span says itself. For a sample of the traces, the request store then finds which spans are
+//! really requests, and that takes precedence.
 
 mod error_sides;
+mod sampled;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-use api::requests::{ERROR_SIDE_LABEL, Place, Response, SpanClass};
+use api::requests::{ERROR_SIDE_LABEL, Response, SpanClass};
 use encoding::{FieldError, Fields, put_signed, put_varint};
 use hashbrown::HashTable;
 use model::{LabelSet, LabelSetBuf};
@@ -18,6 +22,8 @@ use parking_lot::Mutex;
 use registry::LaneKey;
 use tenant_config::SpanMetricsConfig;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use self::sampled::Sampled;
 
 /// The bounds for the number of tallied lane keys. Between them it is the number of series. Both fill a hash table.
 const KEYS: (usize, usize) = (1_792, 14_336);
@@ -29,11 +35,9 @@ const HALF_LIFE_MS: f32 = 20_000.0;
 const CURRENT_MS: i64 = 60_000;
 /// The number of such spans that an older tally of refusals still excuses. The home misses some of a rare operation.
 const EXCUSED_SPANS: f32 = 5.0;
-/// The time after which inner spans without outer ones become requests, in milliseconds.
-const LONE_MS: u64 = 2 * 60_000;
 /// The time for which the shares of an operation are kept, in milliseconds: for a daily job, and at the limit.
 const KEPT_MS: [i64; 2] = [26 * 3_600_000, 10 * 60_000];
-/// The share of requests that is noise. A span and its parent are sometimes in different pushes.
+/// The share of requests that is noise. Some spans lose their parent, or arrive after its wait.
 const NOISE_SHARE: f32 = 0.1;
 /// The share of the counted spans from which the tallies are taken for complete.
 const COMPLETE_SHARE: f32 = 0.8;
@@ -48,6 +52,8 @@ pub struct SpanTallies {
     rows: Mutex<HashTable<Row>>,
     /// The number of spans that were discarded because of their time.
     late_spans: AtomicU64,
+    /// The size of the sample of traces, in bytes.
+    sample_bytes: AtomicUsize,
 }
 
 /// The operations with spans that kind and status describe wrongly.
@@ -68,6 +74,8 @@ pub(super) struct Operations {
 pub(super) struct Shares {
     pub(super) requests: f64,
     pub(super) failed: f64,
+    /// The spans that are requests and have failed.
+    pub(super) failed_requests: f64,
     pub(super) gateway_errors: f64,
     pub(super) waits: f64,
     pub(super) has_error_status: bool,
@@ -80,6 +88,7 @@ struct Row {
     lane_key: u64,
     keys: Keys,
     tally: Tally,
+    sampled: Sampled,
     /// The spans of earlier periods, with less weight for older ones.
     earlier_spans: f32,
     /// Whether a gRPC code has contradicted the status of one of them.
@@ -95,13 +104,14 @@ struct Operation {
     recent: Tally,
     /// The spans that the series have counted since `last_ms`. It is not saved.
     untallied: f32,
+    /// Its latest sampled spans. They are saved as a part of [`Tally::misplaced`].
+    sampled: Sampled,
+    is_served: bool,
+    /// Only versions up to 0.3.0 use these two fields of the saved format.
     service: u16,
-    /// Whether its service has outermost server spans.
     has_outer_spans: bool,
     /// Whether one of its rows had [`Row::is_grpc`]. It is not saved.
     is_grpc: bool,
-    /// The end of its first period after the last of those, in milliseconds since the Unix epoch, or 0. It is not saved.
-    lone_since_ms: i64,
 }
 
 /// The weights of some spans, and of those that differ from what their labels suggest.
@@ -110,8 +120,6 @@ struct Tally {
     spans: f32,
     /// The requests of a kind that is not served, or the reverse.
     misplaced: f32,
-    /// The misplaced spans with [`Place::Inner`].
-    inner: f32,
     /// The spans that have failed without the status for it, or the reverse.
     contrary: f32,
     gateway_errors: f32,
@@ -125,7 +133,6 @@ struct Keys {
     operation: u64,
     service: u16,
     is_served: bool,
-    is_consumer: bool,
     is_error: bool,
     /// Whether its spans have [`ERROR_SIDE_LABEL`].
     is_side: bool,
@@ -168,11 +175,27 @@ impl SpanTallies {
                     lane_key,
                     keys,
                     tally: Tally::default(),
+                    sampled: Sampled::default(),
                     earlier_spans: 0.0,
                     is_grpc: false,
                 };
                 row.count(weight as f32, class);
                 rows.insert_unique(lane_key, row, |row| row.lane_key);
+            }
+        }
+    }
+
+    /// Adds sampled spans that [`add`](Self::add) has got before, each with its lane key, whether it has failed, and whether
+    /// it is a request. The sample takes `bytes` of memory.
+    pub fn add_sampled(&self, spans: impl Iterator<Item = (LaneKey, bool, bool)>, bytes: usize) {
+        self.sample_bytes.store(bytes, Relaxed);
+        let Some(mut rows) = self.rows.try_lock() else {
+            return;
+        };
+        for (lane_key, is_failed, is_request) in spans {
+            let lane_key = lane_key.low_bits();
+            if let Some(row) = rows.find_mut(lane_key, |row| row.lane_key == lane_key) {
+                row.sampled.count(is_failed, is_request);
             }
         }
     }
@@ -206,7 +229,9 @@ impl SpanTallies {
         let (mut taken, is_full) = (Vec::new(), rows.len() >= self.room.load(Relaxed));
         rows.retain(|row| {
             row.earlier_spans *= decay;
-            taken.extend((row.keys.is_valid && row.tally.spans > 0.0).then_some(*row));
+            let has_spans = row.tally.spans > 0.0 || !row.sampled.is_empty();
+            taken.extend((row.keys.is_valid && has_spans).then_some(*row));
+            row.sampled = Sampled::default();
             row.earlier_spans += std::mem::take(&mut row.tally).spans;
             // Other keys get their turn, as with ids in span names.
             !is_full && row.earlier_spans > FADED_SPANS
@@ -215,7 +240,10 @@ impl SpanTallies {
         if !is_full {
             rows.shrink_to_fit(|row| row.lane_key);
         }
-        (taken, rows.allocation_size())
+        (
+            taken,
+            rows.allocation_size() + self.sample_bytes.load(Relaxed),
+        )
     }
 }
 
@@ -225,9 +253,8 @@ impl Row {
         let Self { keys, tally, .. } = self;
         tally.spans += weight;
         // No series describes a side, so its operation must be kept even if all its errors are failures.
-        if keys.is_side || (class.place == Place::Request) != keys.is_served {
+        if keys.is_side || class.is_request != keys.is_served {
             tally.misplaced += weight;
-            tally.inner += weight * f32::from(class.place == Place::Inner);
         }
         if class.is_failed != keys.is_error {
             tally.contrary += weight;
@@ -275,7 +302,6 @@ impl Keys {
             operation: hash(name, "span_kind"),
             service: service as u16,
             is_served: matches!(kind, None | Some("SPAN_KIND_SERVER" | "SPAN_KIND_CONSUMER")),
-            is_consumer: kind == Some("SPAN_KIND_CONSUMER"),
             is_error,
             is_side: false,
             is_valid: true,
@@ -284,12 +310,10 @@ impl Keys {
 }
 
 impl Tally {
-    /// Returns all numbers, in the order of the saved format.
-    fn numbers(&mut self) -> [&mut f32; 6] {
+    fn numbers(&mut self) -> [&mut f32; 5] {
         [
             &mut self.spans,
             &mut self.misplaced,
-            &mut self.inner,
             &mut self.contrary,
             &mut self.gateway_errors,
             &mut self.waits,
@@ -324,28 +348,28 @@ impl Operations {
         self.tallied = in_series.map(|row| row.tally.spans).sum();
         (self.learned_ms, self.counted) = (now_ms, 0.0);
         let mut new = HashSet::new();
-        for row in rows.iter().filter(|row| row.tally.differs()) {
+        let differs = |row: &&Row| row.tally.differs() || row.sampled.differs(row.keys.is_served);
+        for row in rows.iter().filter(differs) {
             if self.by_key.len() < MAX_OPERATIONS && !self.by_key.contains_key(&row.keys.operation)
             {
                 self.by_key.insert(row.keys.operation, Operation::default());
                 new.insert(row.keys.operation);
             }
         }
-        let mut with_outer_spans = HashSet::new();
         for Row {
             keys,
             tally,
+            sampled,
             earlier_spans,
             is_grpc,
             ..
         } in rows
         {
-            if keys.is_served && !keys.is_consumer && tally.spans > tally.misplaced {
-                with_outer_spans.insert(keys.service);
-            }
             let Some(operation) = self.by_key.get_mut(&keys.operation) else {
                 continue;
             };
+            operation.sampled.add(sampled, operation.last_ms != now_ms);
+            operation.is_served = keys.is_served;
             operation
                 .last
                 .add(tally, f32::from(operation.last_ms == now_ms));
@@ -363,15 +387,7 @@ impl Operations {
             false => kept_at_limit_ms,
         };
         self.by_key.retain(|_, operation| {
-            if with_outer_spans.contains(&operation.service) {
-                (operation.has_outer_spans, operation.lone_since_ms) = (true, 0);
-            } else if operation.last_ms == now_ms {
-                match operation.lone_since_ms {
-                    0 => operation.lone_since_ms = now_ms,
-                    since_ms => operation.has_outer_spans &= now_ms.abs_diff(since_ms) < LONE_MS,
-                }
-            }
-            operation.recent.differs()
+            (operation.recent.differs() || operation.sampled.differs(operation.is_served))
                 && now_ms.abs_diff(operation.last_ms) < kept_ms.unsigned_abs()
         });
         self.by_key.shrink_to_fit();
@@ -412,9 +428,7 @@ impl Operations {
             .copied()
             .unwrap_or_default();
         let tally = tally(&operation);
-        // Inner spans are the outermost ones if a filter drops their parents.
-        let outermost = f32::from(!operation.has_outer_spans) * tally.inner;
-        let misplaced = match tally.share(tally.misplaced - outermost) {
+        let misplaced = match tally.share(tally.misplaced) {
             ..NOISE_SHARE => 0.0,
             share if share > 1.0 - NOISE_SHARE => 1.0,
             share => share,
@@ -432,8 +446,11 @@ impl Operations {
         } else {
             contrary
         };
+        let by_class = (f32::from(keys.is_served) - misplaced).abs();
+        let [of_others, of_failed] = operation.sampled.shares().map(|it| it.unwrap_or(by_class));
         Shares {
-            requests: (f32::from(keys.is_served) - misplaced).abs().into(),
+            requests: (of_others + failed * (of_failed - of_others)).into(),
+            failed_requests: (failed * of_failed).into(),
             failed: failed.into(),
             gateway_errors: tally.share(tally.gateway_errors).min(failed).into(),
             waits: tally.share(tally.waits).into(),
@@ -457,7 +474,12 @@ impl Operations {
             put_varint(out, operation.service.into());
             out.push(operation.has_outer_spans.into());
             put_signed(out, operation.last_ms);
-            for number in operation.recent.numbers() {
+            if let Some(share) = operation.sampled.share_of_all() {
+                let misplaced = (f32::from(operation.is_served) - share).abs();
+                operation.recent.misplaced = misplaced * operation.recent.spans;
+            }
+            let [spans, misplaced, rest @ ..] = operation.recent.numbers().map(|it| *it);
+            for number in [spans, misplaced, 0.0].into_iter().chain(rest) {
                 put_varint(out, number.to_bits().into());
             }
         }
@@ -474,9 +496,12 @@ impl Operations {
                 last_ms: fields.signed()?,
                 ..Operation::default()
             };
-            for number in operation.recent.numbers() {
+            let mut inner = 0.0;
+            let [spans, misplaced, rest @ ..] = operation.recent.numbers();
+            for number in [spans, misplaced, &mut inner].into_iter().chain(rest) {
                 *number = f32::from_bits(fields.small()?);
             }
+            operation.recent.misplaced -= inner * f32::from(!operation.has_outer_spans);
             operations.learned_ms = operations.learned_ms.max(operation.last_ms);
             operations.by_key.insert(key, operation);
         }

@@ -165,12 +165,13 @@ impl Reader<'_> {
                 requests: count * shares.requests as f32,
                 ..Counts::default()
             };
-            counts.failed = counts.requests * shares.failed as f32;
+            counts.failed = count * shares.failed_requests as f32;
+            let gateway_errors = counts.requests * shares.gateway_errors as f32;
             self.detector.add(
                 Source::Requests {
                     service: service.clone(),
                 },
-                counts.with_gateway_errors(counts.requests * shares.gateway_errors as f32),
+                counts.with_gateway_errors(gateway_errors.min(counts.failed)),
             );
             let waits = f64::from(count) * shares.waits;
             let timing = self.timing(row, columns.latency, columns.per_second, waits);
@@ -196,8 +197,9 @@ impl Reader<'_> {
                     self.use_http_status && !shares.is_grpc,
                 );
                 outcomes.served += share * count;
-                outcomes.failed += share * failed;
-                outcomes.unseen += share * failed * f32::from(!shares.has_error_status && !is_read);
+                let failed = count * shares.failed_requests as f32;
+                outcomes.failed += failed;
+                outcomes.unseen += failed * f32::from(!shares.has_error_status && !is_read);
             }
             Some(outcomes) if kind == Some("SPAN_KIND_CLIENT") => {
                 outcomes.failed_calls += failed;

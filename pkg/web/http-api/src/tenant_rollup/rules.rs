@@ -72,6 +72,7 @@ pub(super) const RULES: &[(Rule, &[&str])] = &[
             "spanmill_distributor_spans_pushed_total",
             "spanmill_distributor_spans_recognised_total",
             "spanmill_generator_active_processors",
+            "spanmill_generator_processor_requests_waiting_spans",
             "spanmill_generator_processor_service_graphs_edges",
             "spanmill_generator_processor_service_graphs_spans_taken_over_total",
             "spanmill_generator_processor_service_graphs_waiting_spans",

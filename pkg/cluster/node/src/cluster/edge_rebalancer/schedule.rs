@@ -22,7 +22,7 @@ pub(super) const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// two generators with different settings can send the same spans back and forth.
 const ROUNDS_AFTER_CHANGE: u32 = 30;
 
-/// The tenants with service graphs, as of the last round.
+/// The tenants with service graphs or requests, as of the last round.
 #[derive(Debug, Default)]
 pub(super) struct Schedule(HashMap<TenantId, Entry>);
 
@@ -48,7 +48,8 @@ impl Schedule {
         let mut due = Vec::new();
         for tenant in tenants {
             let config = config_of(&tenant);
-            if !config.processors.has_kind(ProcessorKind::ServiceGraphs) {
+            let waiting = [ProcessorKind::ServiceGraphs, ProcessorKind::Requests];
+            if !waiting.iter().any(|kind| config.processors.has_kind(*kind)) {
                 continue;
             }
             let unchanged = previous.get(&tenant).filter(|entry| {

@@ -240,6 +240,7 @@ impl Explainer<'_, '_> {
                 rules
             });
         }
+        all[ProcessorKind::Requests].splice(..0, self.sandbox.request_rule(single));
         Ok(all)
     }
 }

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use api::processors::ProcessorKind;
 use model::{PushError, TenantLabels};
 use processors::Processors;
+use processors::request_store::ExplainedRequests;
+use processors::rule::Rule;
 use processors::service_graphs::{EdgeStore, LATE_MS, MatchEvent};
 use processors::span_ledger::Ledger;
 use processors::span_reading::ProcessedPush;
@@ -25,6 +27,8 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 #[derive(Debug)]
 pub(super) struct Sandbox {
     aggregator: Aggregator,
+    /// The outcomes of spans as requests, if they were found beforehand.
+    requests: Option<ExplainedRequests>,
     /// The time of the last push or expiry, in milliseconds since the Unix epoch.
     now_ms: Cell<i64>,
 }
@@ -39,18 +43,24 @@ impl Sandbox {
         let registry = Registry::new(limits(&config), 1);
         Self {
             aggregator: Aggregator::new(identity, config, registry, 0),
+            requests: None,
             now_ms: Cell::new(0),
         }
     }
 
     /// Finds which spans are requests. That depends on the other spans of their push.
-    pub(super) fn find_requests(&self, request: &[u8]) {
+    pub(super) fn find_requests(&mut self, request: &[u8]) {
         let any_time = TimeSlack::around(0, std::time::Duration::MAX);
         if self.processors().requests.is_some()
             && let Ok(read) = ProcessedPush::read(request, self.processors(), any_time, None)
         {
-            read.fix_requests(&self.aggregator.tables);
+            self.requests = Some(read.explain_requests());
         }
+    }
+
+    /// Returns the rule that has decided whether a span is a request, if the processor is on.
+    pub(super) fn request_rule(&self, span: &SingleSpan<'_>) -> Option<Rule> {
+        Some(self.requests.as_ref()?.rule(span.message))
     }
 
     /// Pushes a span that arrives at the given time.
@@ -61,6 +71,9 @@ impl Sandbox {
         let mut read = read.map_err(|error| PushError::Malformed {
             problem: error.to_string(),
         })?;
+        if let Some(requests) = &self.requests {
+            read.decide_as(requests);
+        }
         self.aggregator.apply(&mut read, self.now_ms.get());
         Ok(read.ledger)
     }
@@ -81,7 +94,9 @@ impl Sandbox {
             .saturating_add(LATE_MS.unsigned_abs() * 1_000_000)
             .saturating_add(NANOS_PER_SECOND);
         self.now_ms.set((later / 1_000_000) as i64);
-        self.aggregator.expire_edges(self.now_ms.get())
+        let mut ledger = self.aggregator.expire_edges(self.now_ms.get());
+        ledger.merge(&self.aggregator.expire_requests(self.now_ms.get()));
+        ledger
     }
 
     pub(super) fn processors(&self) -> &Processors {

@@ -38,6 +38,8 @@ pub(crate) enum StateFile {
     NextHome,
     /// In a cluster: the waiting spans that no other generator has taken.
     Edges,
+    /// The same for the request store.
+    Requests,
     /// With `Edges`, the parts of a state as a single process of the first or second 0.1.0 saves and reads them.
     Registry,
     Learned,
@@ -80,12 +82,13 @@ pub(crate) enum LoadError {
 }
 
 impl StateFile {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::First,
         Self::Second,
         Self::Home,
         Self::NextHome,
         Self::Edges,
+        Self::Requests,
         Self::Registry,
         Self::Learned,
         Self::Activity,
@@ -98,6 +101,7 @@ impl StateFile {
             Self::Home => "home",
             Self::NextHome => "home.new",
             Self::Edges => "edges",
+            Self::Requests => "requests",
             Self::Registry => "registry",
             Self::Learned => "learned",
             Self::Activity => "activity",

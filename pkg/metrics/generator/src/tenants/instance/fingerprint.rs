@@ -58,7 +58,7 @@ impl Instance {
             received_spans: self.role().uncopied_spans(),
             aggregator_version: aggregator.version,
             active: aggregator.registry.active(),
-            waiting_items: aggregator.edges.items(),
+            waiting_items: aggregator.edges.items() + aggregator.requests.items() as i64,
             has_positions: self.has_positions(),
             scrape_marks: self.scrape_marks.checksum(),
             usage: (self.usage.spans(), self.usage.tallies()),

@@ -101,24 +101,8 @@ impl Instance {
                 aggregator.apply_ahead(&mut read, time_ms, arrival_ms);
                 let filters = &self.status.filters;
                 filters.record(config, &read.filter_results(), now_ms);
-                // A helper has no verdict.
-                let tallies = &self.activity.tallies;
-                if tallies.is_on() && !aggregator.registry.holds_increments() {
-                    read.find_nested_spans();
-                    tallies.add(
-                        read.classified_spans(),
-                        |index, labels| read.write_span_labels(index, labels),
-                        &config.processor.span_metrics,
-                    );
-                    if let Some(requests) = &aggregator.processors.requests {
-                        tallies.add(
-                            read.classified_requests(),
-                            |index, labels| read.write_request_labels(index, labels).is_ok(),
-                            requests.settings(),
-                        );
-                    }
-                    let late = api::processors::DiscardReason::OutsideMetricsIngestionSlack;
-                    tallies.note_late_spans(read.ledger.discarded.of(late));
+                if self.has_tallies(&aggregator) {
+                    self.tally(&aggregator, &mut read, arrival_ms);
                 }
             }
         }
@@ -172,6 +156,8 @@ impl Instance {
         }
         self.metrics
             .edges(aggregator.edges.items(), aggregator.edges.waiting_spans());
+        self.metrics
+            .waiting_requests(aggregator.requests.waiting_spans());
         let makes_series = config.processors.iter().any(Processor::makes_series);
         if makes_series {
             self.status.pushed(ledger, now_ms);

@@ -1,4 +1,4 @@
-//! A tenant's state as a consistent cut: series, hashes of pushes, positions in streams and the edge store, all
+//! A tenant's state as a consistent cut: series, hashes of pushes, positions in streams and waiting spans, all
 //! after the same pushes. A single process saves it on disk, and a home sends it to another generator.
 
 use overrides::TenantConfig;
@@ -73,8 +73,9 @@ impl Instance {
         // At a hand-over, `release` replaces the registry, so its counts stay. That needs the lock of the
         // activity, whose holder may be waiting for frozen series.
         let series = (purpose != Purpose::HandOver).then(|| aggregator.registry.freeze(now_ms));
-        let edges = purpose.span_limit(!positions.is_empty());
-        let edges = edges.map(|limit| self.waiting_spans().image(limit));
+        let span_limit = purpose.span_limit(!positions.is_empty());
+        let edges = span_limit.map(|limit| self.waiting_spans().image(limit));
+        let requests = span_limit.map(|limit| self.waiting_requests().encode(limit));
         // Read after the image: with an earlier time, restored spans would wait less.
         let stream_time_ms = self.stream_clock().export();
         release(guard);
@@ -98,6 +99,7 @@ impl Instance {
             learned: self.learned_targets().export(),
             positions,
             edges: edges.unwrap_or_default(),
+            requests: requests.unwrap_or_default(),
             stream_time_ms,
             usage,
             series: stats
@@ -129,6 +131,9 @@ impl Instance {
         self.usage.continue_from(&state.usage);
         // The clock comes before the steps below, because they use the tenant's time.
         self.resume_stream_clock(&mut paused.collections.collector, state);
+        // Requests come before the end of obsolete series, because they have the labels of the earlier settings.
+        self.waiting_requests()
+            .restore(&self.aggregator(), &state.requests);
         self.resume(header);
         // Targets come first, because the labels of spans refer to the histories of their services.
         self.learned_targets().import(&state.learned);

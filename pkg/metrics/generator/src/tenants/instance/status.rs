@@ -129,7 +129,7 @@ impl TenantLoad {
         let series = Some(&aggregator.registry).filter(|it| !it.holds_increments());
         Self {
             active_series: series.map_or(0, |it| it.active().series),
-            waiting_spans: aggregator.edges.waiting_spans(),
+            waiting_spans: aggregator.edges.waiting_spans() + aggregator.requests.items() as u64,
             spans_per_second: instance.status.rates.rate(now_ms, received).spans,
             discarded: metrics.discarded_before_processors(),
         }

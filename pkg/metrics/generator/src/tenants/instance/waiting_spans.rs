@@ -10,6 +10,7 @@ use std::io;
 use api::processors::ProcessorKind;
 use bytes::Bytes;
 use model::PushOutcome;
+use processors::request_store::SavedRequests;
 use processors::service_graphs::{EdgeTransfer, ReceivedHalfEdges};
 use processors::span_ledger::{DiscardReason, Ledger};
 use registry::RestoreError;
@@ -31,8 +32,8 @@ pub enum ImportEdgesError {
         /// The defect in the bytes.
         source: RestoreError,
     },
-    /// The tenant has no service graphs on this generator.
-    #[error("the tenant has no service graphs")]
+    /// The tenant lacks their processor on this generator.
+    #[error("the processor for these spans is off for the tenant")]
     ProcessorOff,
     /// The generator cannot import them now. The caller can try again.
     #[error("cannot import spans that wait for their counterpart now: {reason}")]
@@ -42,14 +43,16 @@ pub enum ImportEdgesError {
     },
 }
 
-/// The edge store of an instance. Its operations keep the ledger and the metrics up to date.
+/// The edge store of an instance. Its operations keep the ledger and the metrics up to date. Expiry and transfer
+/// include the [request store](super::waiting_requests).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WaitingSpans<'a>(pub(super) &'a Instance);
 
 impl WaitingSpans<'_> {
-    /// Returns whether the edge store has no items.
+    /// Returns whether both stores are empty.
     pub(crate) fn is_empty(self) -> bool {
-        self.0.aggregator().edges.is_idle()
+        let aggregator = self.0.aggregator();
+        aggregator.edges.is_idle() && aggregator.requests.items() == 0
     }
 
     /// Expires spans that have waited for too long.
@@ -64,6 +67,9 @@ impl WaitingSpans<'_> {
                 self.0.metrics.edge_store_bytes(aggregator.edges.size());
             } else {
                 aggregator.edges.reset();
+            }
+            if aggregator.requests.items() > 0 {
+                self.0.waiting_requests().expire(aggregator);
             }
         });
     }
@@ -111,6 +117,7 @@ impl WaitingSpans<'_> {
         let spans = aggregator.edges.waiting_spans();
         aggregator.edges.clear();
         self.count_as_handed_over(&aggregator, spans);
+        self.0.waiting_requests().leave_to_next_home(&aggregator);
     }
 
     /// Writes the spans at a planned stop, in the format of edge transfer, which all versions read.
@@ -191,9 +198,10 @@ impl WaitingSpans<'_> {
             return Ok(Vec::new());
         }
         let (aggregator, now_ms) = (self.0.aggregator(), self.0.tenant_time().ms());
-        let exported = aggregator.edges.take_for_other_owners(now_ms, owner_of)?;
+        let mut exported = aggregator.edges.take_for_other_owners(now_ms, &owner_of)?;
         let spans = exported.iter().map(|exported| exported.spans).sum();
         self.count_as_handed_over(&aggregator, spans);
+        exported.extend(self.0.waiting_requests().export(&aggregator, owner_of)?);
         Ok(exported)
     }
 
@@ -212,11 +220,9 @@ impl WaitingSpans<'_> {
     /// [`ImportEdgesError`]. Then nothing was imported.
     pub(crate) fn import(self, bytes: &[u8]) -> Result<u64, ImportEdgesError> {
         let Self(instance) = self;
-        let (now, now_ms) = (instance.clock.unix_nanos(), instance.tenant_time().ms());
+        let now = instance.clock.unix_nanos();
         let ingest = instance.locks.ingest();
         let aggregator = instance.aggregator();
-        let rules = aggregator.edge_rules();
-        let rules = rules.ok_or(ImportEdgesError::ProcessorOff)?;
         let deduplicator = ingest.deduplicator.as_ref();
         let pending = match deduplicator.map(|it| it.begin(bytes, now)).transpose() {
             Ok(pending) => pending,
@@ -226,16 +232,11 @@ impl WaitingSpans<'_> {
                 return Err(ImportEdgesError::Unavailable { reason });
             }
         };
-        // All bytes are read before any span is imported, so that damaged bytes change nothing.
-        let arrived = ReceivedHalfEdges::read(bytes, now_ms);
-        let arrived = arrived.map_err(|source| ImportEdgesError::Unreadable { source })?;
-        let (spans, mut ledger) = (arrived.spans(), Ledger::default());
+        let spans = match SavedRequests::is_format_of(bytes) {
+            true => instance.waiting_requests().import(&aggregator, bytes)?,
+            false => self.import_half_edges(&aggregator, bytes)?,
+        };
         instance.collector.note_push(WallTime::now(&instance.clock));
-        instance.metrics.taken_over(spans);
-        aggregator.edges.add_received(&arrived, rules, |edges| {
-            aggregator.count_edges(edges, now_ms, &mut ledger);
-        });
-        self.settle(&aggregator, &ledger);
         if let Some(pending) = pending {
             let outcome = PushOutcome {
                 spans,
@@ -243,6 +244,26 @@ impl WaitingSpans<'_> {
             };
             pending.applied(&outcome, now);
         }
+        Ok(spans)
+    }
+
+    fn import_half_edges(
+        self,
+        aggregator: &Aggregator,
+        bytes: &[u8],
+    ) -> Result<u64, ImportEdgesError> {
+        let rules = aggregator.edge_rules();
+        let rules = rules.ok_or(ImportEdgesError::ProcessorOff)?;
+        let now_ms = self.0.tenant_time().ms();
+        // All bytes are read before any span is imported, so that damaged bytes change nothing.
+        let arrived = ReceivedHalfEdges::read(bytes, now_ms);
+        let arrived = arrived.map_err(|source| ImportEdgesError::Unreadable { source })?;
+        let (spans, mut ledger) = (arrived.spans(), Ledger::default());
+        self.0.metrics.taken_over(spans);
+        aggregator.edges.add_received(&arrived, rules, |edges| {
+            aggregator.count_edges(edges, now_ms, &mut ledger);
+        });
+        self.settle(aggregator, &ledger);
         Ok(spans)
     }
 

@@ -20,11 +20,11 @@ const MAX_HALF_EDGES: usize = 4_096;
 /// The source generator has removed them and counts them as handed over, so this value is the only
 /// copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "the spans are lost for the service graph unless a generator imports them"]
+#[must_use = "the spans are lost unless a generator imports them"]
 pub struct EdgeTransfer {
     /// The new owner, as an index that the caller assigns.
     pub owner: u16,
-    /// The encoded spans for another generator, a few hundred KiB at most.
+    /// The encoded spans of the edge store or of the request store, a few hundred KiB at most.
     pub half_edges: Vec<u8>,
     /// The number of encoded spans that are in the span ledger. Spans that only bridge others are
     /// not included.

@@ -20,6 +20,7 @@ impl SpanColumns {
         Shares {
             requests: 1.0,
             failed,
+            failed_requests: failed,
             gateway_errors: tallied.gateway_errors.min(failed),
             // Jobs are tallied as misplaced.
             is_served: tallied.requests > 0.0,

@@ -64,8 +64,12 @@ fn request_counts_once_if_the_registry_is_replaced_between_its_spans() {
     let slack = next.time_slack(tenant.clock.unix_nanos());
     let mut read = ProcessedPush::read(&outer.request, &next.processors, slack, None).unwrap();
     next.apply(&mut read, now_ms);
-    let reason = api::processors::DiscardReason::NoRequest;
-    assert_eq!(read.ledger.discarded_for(reason), 1);
+    read.ledger.merge(&next.expire_requests(now_ms + 10_000));
+    let requests = read.ledger[api::processors::ProcessorKind::Requests];
+    let left_out = requests
+        .discarded
+        .of(api::processors::DiscardReason::NoRequest);
+    assert_eq!((requests.counted, left_out), (1, 1));
 }
 
 #[test]
