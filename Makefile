@@ -10,6 +10,7 @@ TOOLS      := $(abspath $(or $(SPANMILL_TOOLS),$(TARGET_DIR)/tools))
 FETCH      := operations/tools/fetch.sh $(TOOLS)
 VENV       := $(CURDIR)/.venv
 NODE       := $(CURDIR)/integration/node
+LIBRARIES  := $(CURDIR)/integration/libraries
 LINT       := $(CURDIR)/.ci/lint
 LOCKED     := $(if $(CI),--locked)
 # macOS has no nproc.
@@ -28,7 +29,7 @@ export SPANMILL_TOOLS := $(TOOLS)
 export PATH := $(TOOLS)/bin:$(PATH):/usr/sbin
 
 .PHONY: help programs run demo cluster dist tools checked-programs repository-programs test-programs test-tools \
-  full-test-tools test test-quick test-repeat test-full ci \
+  library-tools full-test-tools record-libraries test test-quick test-repeat test-full ci \
   fmt fmt-check clippy lint links doc layout deny audit reference dashboards manifests screenshots proto workspace-hack \
   bench measuring-programs bench-e2e soak soak-faults soak-tenants simulate fuzz
 
@@ -124,7 +125,12 @@ test-tools:
 	@$(MAKE) --silent --no-print-directory --keep-going \
 	  $(VENV)/.installed $(VENV)-older/.installed $(NODE)/node_modules/.installed || true
 
-full-test-tools: test-tools
+# What the applications in integration/libraries need.
+library-tools:
+	@$(FETCH) java-agent kafka libraries-go libraries-java-agent libraries-spring-boot || true
+	@$(MAKE) --silent --no-print-directory --keep-going $(VENV)-libraries/.installed $(LIBRARIES)/node/node_modules/.built || true
+
+full-test-tools: test-tools library-tools
 	@$(FETCH) otelcol prometheus3 cortex || true
 	@$(FETCH) etcd kube-apiserver kube-controller-manager kube-scheduler kubectl || true
 	@$(FETCH) rpm skopeo umoci || true
@@ -227,6 +233,9 @@ screenshots: programs $(VENV)/.installed ## Take the screenshots for the README 
 	@$(FETCH) chromium
 	$(VENV)/bin/python integration/python/take_screenshots.py $(TARGET_DIR)/quick docs/images
 
+record-libraries: library-tools ## Record the spans of the applications in integration/libraries again, or of those in NAMES.
+	$(VENV)-libraries/bin/python -B $(LIBRARIES)/record.py $(NAMES)
+
 proto: ## Generate the protobuf code in pkg/base/proto; `make test` checks it.
 	SPANMILL_GENERATE=1 cargo test --quiet $(LOCKED) -p spanmill-proto --test generated
 
@@ -310,6 +319,13 @@ $(VENV)-older/.installed: integration/requirements-older.txt
 	$(VENV)-older/bin/pip install --quiet --disable-pip-version-check --requirement $<
 	touch $@
 
+# The file lists every package. Most of their modules are never imported, so compiling them would waste time.
+$(VENV)-libraries/.installed: $(LIBRARIES)/python/requirements.txt
+	rm -f $@
+	python3 -m venv $(VENV)-libraries
+	$(VENV)-libraries/bin/pip install --quiet --disable-pip-version-check --no-compile --no-deps --requirement $<
+	touch $@
+
 # In the environment of the tests, so that mypy finds the packages that scripts import.
 $(VENV)/.lint-installed: $(LINT)/requirements.txt $(VENV)/.installed
 	$(VENV)/bin/pip install --quiet --disable-pip-version-check --requirement $<
@@ -318,6 +334,10 @@ $(VENV)/.lint-installed: $(LINT)/requirements.txt $(VENV)/.installed
 # The virtual environment contains Node.
 %/node_modules/.installed: %/package-lock.json $(VENV)/.installed
 	PATH=$(VENV)/bin:$$PATH npm ci --prefix $* --silent --no-audit --no-fund
+	touch $@
+
+$(LIBRARIES)/node/node_modules/.built: $(LIBRARIES)/node/node_modules/.installed $(shell find $(LIBRARIES)/node/next/app -type f)
+	cd $(@D)/.. && PATH=$(VENV)/bin:$$PATH NEXT_TELEMETRY_DISABLED=1 node_modules/.bin/next build next >/dev/null
 	touch $@
 
 $(TOOLS)/advisory-db/.unpacked: operations/advisory-db/advisory-db.tar.gz

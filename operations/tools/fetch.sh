@@ -7,6 +7,8 @@ usage='usage: fetch.sh TOOLS NAME...'
 mkdir -p "${1:?$usage}/bin"
 tools=$(CDPATH='' cd "$1" && pwd -P)
 here=$(dirname "${BASH_SOURCE[0]}")
+# The applications with real instrumentation, relative to this directory.
+libraries=../../integration/libraries
 export PATH=$tools/bin:$PATH
 
 # Gets a pinned version from conda-forge. Without micromamba, any version on this machine will do.
@@ -51,14 +53,14 @@ java_agent() { # VERSION
   ln -sf "$jar" "$tools/opentelemetry-javaagent.jar"
 }
 
-# Copies the jars that pom.xml in the directory NAME lists, with their dependencies.
-jars() { # NAME
+# Copies the jars that pom.xml in the directory PROJECT lists, with their dependencies.
+jars() { # NAME PROJECT
   local directory
-  directory=$tools/$1-$(sha256sum <"$here/$1/pom.xml" | cut -c 1-12)
+  directory=$tools/$1-$(sha256sum <"$here/$2/pom.xml" | cut -c 1-12)
   if [ ! -d "$directory" ]; then
     command -v mvn >/dev/null || return
     echo "fetching $1"
-    mvn --batch-mode --quiet --file "$here/$1/pom.xml" dependency:copy-dependencies \
+    mvn --batch-mode --quiet --file "$here/$2/pom.xml" dependency:copy-dependencies \
       -DoutputDirectory="$directory.partial" || return
     mv "$directory.partial" "$directory"
   fi
@@ -105,7 +107,9 @@ fetch() {
     cortex) go_tool "$1" "$1" -gcflags 'all=-N -l' -tags netgo,slicelabels ;;
     otelcol-optimized) go_tool "$1" otelcol ;;
     java-agent) java_agent 2.34.0 ;;
-    kafka) jars "$1" ;;
+    kafka) jars "$1" "$1" ;;
+    libraries-java-agent | libraries-spring-boot) jars "$1" "$libraries/${1#libraries-}" ;;
+    libraries-go) go_tool "$1" "$libraries/go" -gcflags 'all=-N -l' ;;
     *)
       echo "fetch.sh does not know $1" >&2
       exit 2
