@@ -33,8 +33,10 @@ for size in (1, 0, 3, 0, 1, 1, 0, 5, 0, 4):
     for _ in range(size):
         sqs.send_message(QueueUrl=queue, MessageBody=str(next(numbers)))
     response = sqs.receive_message(QueueUrl=queue, MaxNumberOfMessages=10, WaitTimeSeconds=1)
+    # For this instrumentation, the processing of all messages of a poll starts when the poll returns.
+    start = time.monotonic()
     for message in response.get("Messages", []):
-        start, failed = time.monotonic(), False
+        failed = False
         try:
             handle(int(message["Body"]))
         except ValueError as error:
