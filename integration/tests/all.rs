@@ -43,6 +43,7 @@ mod large_results;
 mod last_valid_overrides;
 mod late_exemplars;
 mod late_spans;
+mod libraries;
 mod log_injection;
 mod log_level;
 mod make_cluster;
