@@ -336,7 +336,7 @@ $(VENV)/.lint-installed: $(LINT)/requirements.txt $(VENV)/.installed
 	PATH=$(VENV)/bin:$$PATH npm ci --prefix $* --silent --no-audit --no-fund
 	touch $@
 
-$(LIBRARIES)/node/node_modules/.built: $(LIBRARIES)/node/node_modules/.installed $(shell find $(LIBRARIES)/node/next/app -type f)
+$(LIBRARIES)/node/node_modules/.built: $(LIBRARIES)/node/node_modules/.installed $(shell find $(LIBRARIES)/node/next/app -type f 2>/dev/null)
 	cd $(@D)/.. && PATH=$(VENV)/bin:$$PATH NEXT_TELEMETRY_DISABLED=1 node_modules/.bin/next build next >/dev/null
 	touch $@
 
