@@ -357,6 +357,17 @@ fn pushing_with(
     &[Processor::SpanMetrics, Processor::ServiceGraphs],
     HistogramMode::Classic
 ))]
+#[bench::with_verdict(pushing_with(
+    TenantConfig::default(),
+    &[Processor::SpanMetrics, Processor::Problems],
+    HistogramMode::Classic
+))]
+#[bench::requests(pushing_with(TenantConfig::default(), &[Processor::Requests], HistogramMode::Classic))]
+#[bench::requests_with_service_graphs(pushing_with(
+    TenantConfig::default(),
+    &[Processor::Requests, Processor::ServiceGraphs],
+    HistogramMode::Classic
+))]
 fn push(pushing: Pushing) -> (Generator, tokio::runtime::Runtime) {
     let Pushing {
         generator,

@@ -20,6 +20,7 @@ use tempfile::TempDir;
 use crate::harness::{Harness, MILLISECOND, NOW, SECOND, attributes, request};
 
 pub(crate) mod crashes;
+mod requests;
 pub(crate) mod service_graphs;
 
 const MINUTE: u64 = 60 * SECOND;

@@ -137,6 +137,56 @@ fn request_is_the_span_by_which_work_enters_a_service() {
 }
 
 #[test]
+fn nesting_and_wrong_flags_hide_no_failure_on_pages() {
+    let (health, outer) = (
+        ([9, 0], "GET /health", SERVER, 0),
+        ([1, 0], "POST /mcp", SERVER, 0),
+    );
+    let inner = ([2, 1], "tools/call", SERVER, LOCAL_PARENT);
+    // The spans that succeed, the one that fails in every second trace, and the requests in a second.
+    let cases: [(&str, &[Shape], Shape, f64); 4] = [
+        ("wrong flags", &[health], inner, 4.0),
+        ("inner failure", &[outer], inner, 2.0),
+        ("outer failure", &[inner], ([1, 0], "GET", SERVER, 0), 2.0),
+        (
+            "poll",
+            &[([1, 0], "recv", CONSUMER, 0)],
+            ([2, 1], "process", CONSUMER, LOCAL_PARENT),
+            2.0,
+        ),
+    ];
+    for ((name, good, failing, per_second), mut tenant) in for_both(&cases) {
+        let report = tenant.play(60, |tenant| {
+            let pushes = [0, 2].into_iter().flat_map(|status| {
+                let span = move |shape, status| {
+                    let mut span = tenant.span(shape);
+                    span.status = tenant.served("", status).status;
+                    span
+                };
+                let spans = [span(failing, status)]
+                    .into_iter()
+                    .chain(good.iter().map(move |it| span(*it, 0)));
+                spans.map(move |mut span| {
+                    span.trace_id[0] = status as u8;
+                    push_of([("web", vec![span])])
+                })
+            });
+            pushes.collect()
+        });
+        let got = &service(&report, "web").requests;
+        assert!(
+            (got.per_second - per_second).abs() < 0.01,
+            "{name}: {got:?}"
+        );
+        assert!(
+            (got.errors_per_second - 1.0).abs() < 0.01,
+            "{name}: {got:?}"
+        );
+        assert_eq!(problems(&report), [("web", ProblemKind::Failing)], "{name}");
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn pages_and_verdict_agree_on_what_has_failed() {
     for (http, status, spans, share) in [
