@@ -71,18 +71,16 @@ impl Default for WantedKeys {
     }
 }
 
-/// Returns the shape of a key; `None` if it is empty.
-fn shape(key: &[u8]) -> Option<u32> {
-    Some(shape_of(*key.get(key.len() / 2)?, *key.last()?))
-}
-
-/// Returns a bit that depends on the middle and the last byte of a key.
+/// Returns a bit that depends on the middle and the last but one byte of a key; `None` if it is too short.
 ///
-/// Of 68 usual attributes that are not wanted by default, 45 have the length of a wanted key, but
-/// only 2 have the length and this bit. With the first byte in place of the middle one it is 7.
+/// Most attributes that are not wanted have the length of a wanted key, but few also have its bit. The last byte would
+/// not tell `name`, `type` and `code` apart.
 #[inline(always)]
-fn shape_of(middle: u8, last: u8) -> u32 {
-    1 << (middle.wrapping_add(last.wrapping_mul(3)) & 31)
+fn shape(key: &[u8]) -> Option<u32> {
+    let ([.., late, _], Some(middle)) = (key, key.get(key.len() / 2)) else {
+        return None;
+    };
+    Some(1 << (middle.wrapping_add(late.wrapping_mul(4)) & 31))
 }
 
 /// Compares two keys. For the usual lengths, comparing both ends covers all bytes, and needs no call of `memcmp`.
@@ -302,9 +300,9 @@ impl WantedKeys {
         // attributes without parsing them.
         if let [key_value::KEY_TAG, length, rest @ ..] = attribute
             && let Some(filter) = self.filter.get(usize::from(*length))
-            && let Some(last) = rest.get(usize::from(*length).wrapping_sub(1))
-            && let Some(middle) = rest.get(usize::from(*length) / 2)
-            && filter & shape_of(*middle, *last) == 0
+            && let Some(key) = rest.get(..usize::from(*length))
+            && let Some(shape) = shape(key)
+            && filter & shape == 0
         {
             return Ok(KeySet::default());
         }
