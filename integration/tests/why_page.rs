@@ -6,6 +6,7 @@
     reason = "a test fails by panicking"
 )]
 
+use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
 use reqwest::Url;
@@ -497,6 +498,38 @@ async fn answers_are_failures_if_there_are_no_others() -> anyhow::Result<()> {
     }).await?;
     let page = why(&spanmill, "orders", "failing", since).await?;
     assert!(page.contains("40 of 40 requests"), "{page}");
+    spanmill.stop().await.map(drop)
+}
+
+#[tokio::test]
+async fn searches_read_the_spellings_and_the_rules_of_the_tenant() -> anyhow::Result<()> {
+    let rule = |code| json!([{"match_type": "regex", "attributes": [{"key": "span.status", "value": code}]}]);
+    let failures = json!({"include": rule("^429$"), "exclude": rule("^501$")});
+    let settings = json!({"processors": ["span-metrics", "local-blocks"], "failures": failures});
+    let config = json!({"overrides": {"defaults": {"metrics_generator": settings}}}).to_string();
+    let spanmill = Spanmill::builder().config(&config).start().await?;
+    let since = stage(&spanmill, |is_during, number| {
+        let (status, outcome) = match (is_during, number % 8) {
+            (true, 0 | 1) => ("503", "SERVER_ERROR"),
+            (true, 2) => ("429", "CLIENT_ERROR"),
+            (true, 3) => ("501", "SERVER_ERROR"),
+            (true, 4) => ("500", "shipped"),
+            _ => ("200", "SUCCESS"),
+        };
+        json!([{"service": "orders", "name": "buy", "kind": SERVER, "attributes": {"status": status, "outcome": outcome}}])
+    }).await?;
+    let page = why(&spanmill, "orders", "failing", since).await?;
+    assert!(page.contains("15 of 40 requests"), "{page}");
+    assert_rows(&page, "errors", &["503 orders buy 10", "429 orders buy 5"]);
+    assert!(!page.contains("rpc.grpc.status_code"), "{page}");
+
+    let query = "{ status = error } // corrected by status codes and rules";
+    let url = Url::parse_with_params(&spanmill.api("/query"), [("q", query)])?;
+    let page = text_of(client().get(url)).await?;
+    let traces = page.split('"').filter(|it| it.starts_with("/trace?id="));
+    let traces = BTreeSet::from_iter(traces.map(|it| it.split('&').next()));
+    assert_eq!(traces.len(), 15, "{page}");
+    assert!(!page.contains("rpc.grpc.status_code"), "{page}");
     spanmill.stop().await.map(drop)
 }
 

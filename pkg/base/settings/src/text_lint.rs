@@ -8,7 +8,8 @@ use crate::scan::split_name;
 use crate::source_text::{Place, has_secret_key};
 
 /// Keys whose values are patterns or replacements. They may contain any character and dollar signs.
-const PATTERNS: [&str; 5] = [
+const PATTERNS: [&str; 6] = [
+    "failures",
     "filter_policies",
     "regex",
     "replacement",

@@ -397,6 +397,25 @@ mod tests {
         assert_eq!(values.in_resource(route), None);
     }
 
+    /// The table of status codes is read for nearly all tenants, so a new row must not slow down usual spans.
+    #[test]
+    fn keys_of_status_codes_let_no_usual_attribute_through_the_filter() {
+        let mut wanted = WantedKeys::default();
+        for key in api::failures::keys() {
+            wanted.want(key);
+        }
+        let usual = "client.address client.port code.file.path code.function.name code.line.number db.name \
+            db.namespace db.operation.name db.query.text db.statement db.system db.system.name http.flavor \
+            http.host http.method http.request.body.size http.request.method http.request.resend_count \
+            http.response.body.size http.route http.scheme http.target http.url http.user_agent \
+            messaging.destination.name messaging.operation.type messaging.system net.peer.name net.peer.port \
+            network.peer.address network.peer.port network.protocol.version network.transport peer.service \
+            rpc.method rpc.service rpc.system rpc.system.name server.address server.port thread.id thread.name \
+            url.full url.path url.query url.scheme user_agent.original";
+        let passes = |key: &&str| wanted.filter[key.len()] & shape(key.as_bytes()).unwrap() != 0;
+        assert_eq!(Vec::from_iter(usual.split(' ').filter(passes)), [""; 0]);
+    }
+
     #[test]
     fn keys_differ_by_any_byte() {
         for length in 0..40 {

@@ -32,6 +32,7 @@ pub mod time_slack;
 
 use api::processors::ProcessorKind;
 use otlp::Span;
+use patterns::FilterPattern;
 use registry::{Registry, Schema, TableId};
 use tenant_config::{Processor, TenantConfig};
 use xxhash_rust::xxh3::xxh3_64;
@@ -114,11 +115,12 @@ impl Processors {
         let host_info = HostInfo::new(config, &mut wanted);
         let requests = Requests::new(config, &mut wanted);
         let classifies = span_metrics.is_some() || requests.is_some();
+        let failures = classifies.then_some(&config.failures);
         let graphs = service_graphs
             .as_ref()
             .map(|_| &config.processor.service_graphs);
         Self {
-            status_keys: StatusKeys::new(classifies, graphs, &mut wanted),
+            status_keys: StatusKeys::new(failures, graphs, &mut wanted),
             wanted,
             requests,
             span_metrics,
@@ -197,14 +199,20 @@ impl Processors {
         values: Values<'_, '_>,
     ) -> Option<Vec<Rule>> {
         Some(match kind {
-            ProcessorKind::SpanMetrics => self.span_metrics.as_ref()?.explain(config, span, values),
+            ProcessorKind::SpanMetrics => {
+                let mut rules = self.span_metrics.as_ref()?.explain(config, span, values);
+                if self.requests.is_none() {
+                    rules.extend(self.status_keys.explain_for_pages(span, values));
+                }
+                rules
+            }
             ProcessorKind::ServiceGraphs => {
                 self.service_graphs.as_ref()?.explain(config, span, values)
             }
             ProcessorKind::HostInfo => self.host_info.as_ref()?.explain(values),
             ProcessorKind::Requests => {
-                let status = self.status_keys.read_all(span, values);
-                self.requests.as_ref()?.explain(span, values, status)
+                let requests = self.requests.as_ref()?;
+                requests.explain(span, values, &self.status_keys)
             }
             ProcessorKind::LocalBlocks => return None,
         })
@@ -272,6 +280,11 @@ impl Processors {
         xxh3_64(format!("{labels:?}").as_bytes())
     }
 
+    /// Returns the regular expression of each condition in the tenant's rules for failures, or `None` for a strict one.
+    pub fn failure_patterns(&self) -> impl Iterator<Item = Option<&Arc<FilterPattern>>> {
+        self.status_keys.rules.patterns()
+    }
+
     /// Returns the counter of calls, if it has dimensions of its own.
     pub fn calls(&self) -> Option<&SeparateCounter> {
         self.span_metrics.as_ref()?.calls.as_ref()
@@ -317,6 +330,39 @@ mod tests {
                 .filter(|it| processors.is_on(*it))
                 .collect();
             assert_eq!(on, processor.kind().as_slice(), "{processor}");
+        }
+    }
+
+    #[test]
+    fn one_processor_explains_why_a_span_has_failed() {
+        use ProcessorKind::{Requests, SpanMetrics};
+        let span = Span {
+            kind: span_fields::kind::SERVER,
+            ..Span::default()
+        };
+        let values = Values {
+            resource: &[],
+            span: &[],
+        };
+        let servers = tenant_config::PolicyMatch {
+            match_type: tenant_config::MatchType::Strict,
+            attributes: vec![tenant_config::PolicyAttribute {
+                key: "kind".to_owned(),
+                value: tenant_config::PolicyValue::Text("SPAN_KIND_SERVER".to_owned()),
+            }],
+        };
+        for (on, want) in [
+            (&[Processor::SpanMetrics][..], SpanMetrics),
+            (&[Processor::SpanMetrics, Processor::Requests], Requests),
+        ] {
+            let mut config = with(on);
+            config.failures.include.push(servers.clone());
+            let processors = Processors::new(&config);
+            let naming = ProcessorKind::all().filter(|kind| {
+                let rules = processors.explain(*kind, &config, &span, values);
+                (rules.iter().flatten()).any(|it| it.rule == "failures.include[0]")
+            });
+            assert_eq!(Vec::from_iter(naming), [want]);
         }
     }
 

@@ -16,6 +16,7 @@ use crate::filter_watch::{FilterResult, Side};
 use crate::labels::otlp_enum_names;
 
 mod explain;
+pub(crate) mod failure_rules;
 
 /// The compiled filter policies of one processor.
 #[derive(Clone, Debug, Default)]
@@ -103,13 +104,7 @@ impl SpanFilter {
                  exclude,
              }| [include, include_any, exclude],
         );
-        sides
-            .flatten()
-            .flatten()
-            .map(|condition| match &condition.test {
-                Test::Regex(pattern) => Some(pattern),
-                Test::Strict(_) => None,
-            })
+        sides.flatten().flatten().map(Condition::pattern)
     }
 
     /// Returns whether a span passes all policies, and notes in `memo` which of them discards it.
@@ -180,6 +175,13 @@ impl Condition {
             subject,
             test,
             index: wanted.reads(),
+        }
+    }
+
+    fn pattern(&self) -> Option<&Arc<FilterPattern>> {
+        match &self.test {
+            Test::Regex(pattern) => Some(pattern),
+            Test::Strict(_) => None,
         }
     }
 

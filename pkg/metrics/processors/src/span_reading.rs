@@ -73,6 +73,7 @@ pub struct ProcessedPush<'a, 'p> {
     span_keys: KeySet,
     scratch: Vec<u8>,
     filter_memos: PerProcessor<FilterMemo>,
+    failure_memo: FilterMemo,
     /// Whether the current span has an invalid weight.
     is_weight_invalid: bool,
 }
@@ -184,6 +185,7 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             span_keys: KeySet::default(),
             scratch: Vec::new(),
             filter_memos: PerProcessor::default(),
+            failure_memo: FilterMemo::default(),
             is_weight_invalid: false,
         };
         for resource_spans in Request::new(request).resource_spans() {
@@ -345,10 +347,11 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
         self.is_weight_invalid = false;
         let processors = self.processors;
         let values = Values {
-            resource: &[],
+            resource: current.range.of(&self.resource_values),
             span: &self.span_values,
         };
-        let status = processors.status_keys.read(&span, values, keys);
+        let memo = &mut self.failure_memo;
+        let status = processors.status_keys.read(&span, values, keys, memo);
         if let Some(service_graphs) = &processors.service_graphs {
             self.process_service_graphs(service_graphs, &span, status, current);
         }

@@ -1,4 +1,5 @@
-//! Reads the status codes of a span once for all processors, and decides whether the span has failed.
+//! Reads the status codes of a span once for all processors, and decides whether the span has failed. The table of
+//! their spellings is [`api::failures`].
 //!
 //! There are three rules, which differ on purpose:
 //!
@@ -6,38 +7,52 @@
 //! |---|---|---|---|
 //! | [`is_error`](SpanStatus::is_error) | the label `status_code` of span metrics; service graphs without `use_http_status` | fails | never fails |
 //! | [`is_failed_call`](SpanStatus::is_failed_call) | service graphs | fails | fails by an HTTP 5xx or the tag `error` |
-//! | [`is_failed_request`](SpanStatus::is_failed_request) | the processor `requests`, the verdict and the pages | fails, except for an answer such as 404 | also fails by a server error of gRPC; same exception |
+//! | [`is_failed_request`](SpanStatus::is_failed_request) | the processor `requests`, the verdict and the pages | fails, except for a server or a call with an answer such as 404 | fails by any error in the table; same exception |
+//!
+//! The tenant's setting `failures` takes precedence over the third rule.
 
-use api::requests::{ERROR_KEY, GRPC_CODE_KEYS, HTTP_CODE_KEYS, Response};
+mod explain;
+
+use api::failures::{self, Code, Codes, HTTP, HTTP_CODE_KEYS, SPELLINGS, Spelling};
+use api::requests::Response;
 use otlp::{AnyValue, Span};
-use tenant_config::ServiceGraphsConfig;
+use tenant_config::{FailuresConfig, ServiceGraphsConfig};
 
-use crate::attributes::{KeyIndex, KeySet, Values, WantedKeys, is_true};
+use crate::attributes::{KeyIndex, KeySet, Values, WantedKeys};
+use crate::span_fields::kind;
+use crate::span_filter::FilterMemo;
+use crate::span_filter::failure_rules::FailureRules;
 
 /// The values of `Status.code` in OTLP.
 const STATUS_UNSET: i32 = 0;
 const STATUS_ERROR: i32 = 2;
 
-/// The attributes with status codes. Those that no enabled processor needs are missing.
+/// The attributes with status codes, and the tenant's rules. Those that no enabled processor needs are missing.
 #[derive(Debug)]
 pub(crate) struct StatusKeys {
-    http_codes: Option<[KeyIndex; 2]>,
-    grpc_codes: Option<[KeyIndex; 2]>,
-    error: Option<KeyIndex>,
-    /// All keys above.
-    all: KeySet,
+    /// In the order of the table.
+    keys: Vec<StatusKey>,
+    /// The current name of the HTTP code. Most spans have no other of the keys, and need no search of the table.
+    usual: Option<KeyIndex>,
+    /// All other keys.
+    others: KeySet,
+    pub(crate) rules: FailureRules,
 }
 
 /// The status of a span, and the response that its attributes record.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SpanStatus {
     code: i32,
-    /// The class of its HTTP code. The current name of the attribute takes precedence over the former one.
+    /// The class of its first HTTP code, in the order of the table.
     pub(crate) http: HttpClass,
-    /// The greatest class among its HTTP codes, its gRPC codes and the tag `error`.
+    /// The greatest class among its codes, but always [`Response::Wait`] for HTTP 101. It agrees with the span's kind
+    /// and the tenant's rules: an error that is excused is a refusal, and a failure never is one.
     pub(crate) response: Response,
-    /// Whether it has a gRPC code other than `OK`.
+    /// Whether it has failed in a way that the service graph does not read, such as by a gRPC code.
     pub(crate) is_grpc: bool,
+    is_failed: bool,
+    is_http: bool,
+    is_upgraded: bool,
     has_error_tag: bool,
 }
 
@@ -53,62 +68,144 @@ pub(crate) enum HttpClass {
     ServerError,
 }
 
+/// An attribute, with the rows of the table that read it.
+#[derive(Debug)]
+struct StatusKey {
+    name: &'static str,
+    index: KeyIndex,
+    rows: Vec<&'static Spelling>,
+}
+
+/// An attribute of a span to which a row of the table applies.
+#[derive(Clone, Copy)]
+struct Reading<'a> {
+    key: &'static str,
+    value: AnyValue<'a>,
+    row: &'static Spelling,
+    response: Response,
+}
+
 impl StatusKeys {
-    /// Adds the attributes to `wanted`. `graphs` is `None` if service graphs are off.
+    /// Adds the attributes to `wanted`. `failures` is `None` if no processor classifies requests, and `graphs` if
+    /// service graphs are off.
     pub(crate) fn new(
-        classifies: bool,
+        failures: Option<&FailuresConfig>,
         graphs: Option<&ServiceGraphsConfig>,
         wanted: &mut WantedKeys,
     ) -> Self {
-        let needs_tag = classifies || graphs.is_some_and(|it| it.use_http_status);
-        let needs_http = needs_tag || graphs.is_some_and(|it| it.count_unpaired_calls);
-        let mut all = KeySet::default();
-        let mut want = |name| {
-            let key = wanted.want(name);
-            all.add(key.into());
-            key
+        let read_by_graphs = |codes| {
+            graphs.is_some_and(|graphs| match codes {
+                Codes::Http => graphs.use_http_status || graphs.count_unpaired_calls,
+                Codes::Flag => graphs.use_http_status,
+                _ => false,
+            })
         };
-        Self {
-            http_codes: needs_http.then(|| HTTP_CODE_KEYS.map(&mut want)),
-            grpc_codes: classifies.then(|| GRPC_CODE_KEYS.map(&mut want)),
-            error: needs_tag.then(|| want(ERROR_KEY)),
-            all,
+        let mut all = Self {
+            keys: Vec::new(),
+            usual: None,
+            others: KeySet::default(),
+            rules: failures.map_or_else(FailureRules::default, |it| FailureRules::new(it, wanted)),
+        };
+        for name in failures::keys() {
+            let rows = SPELLINGS.iter().filter(|row| row.keys.contains(&name));
+            let rows = rows.filter(|row| failures.is_some() || read_by_graphs(row.codes));
+            let rows: Vec<_> = rows.collect();
+            if rows.is_empty() {
+                continue;
+            }
+            let index = wanted.want(name);
+            match name == HTTP_CODE_KEYS[0] {
+                true => all.usual = Some(index),
+                false => all.others.add(index.into()),
+            }
+            all.keys.push(StatusKey { name, index, rows });
         }
+        all
     }
 
     /// Reads the status of a span for which it is not known which attributes it has.
     pub(crate) fn read_all(&self, span: &Span<'_>, values: Values<'_, '_>) -> SpanStatus {
-        self.read(span, values, self.all)
+        self.read(span, values, KeySet::ALL, &mut FilterMemo::default())
     }
 
-    /// Reads the status of a span that has the wanted attributes `keys`.
+    /// Reads the status of a span that has the wanted attributes `keys`. The tenant's rules also read its resource.
     #[inline]
-    pub(crate) fn read(&self, span: &Span<'_>, values: Values<'_, '_>, keys: KeySet) -> SpanStatus {
+    pub(crate) fn read(
+        &self,
+        span: &Span<'_>,
+        values: Values<'_, '_>,
+        keys: KeySet,
+        memo: &mut FilterMemo,
+    ) -> SpanStatus {
         let mut status = SpanStatus {
             code: span.status_code,
             ..SpanStatus::default()
         };
-        if !keys.intersects(self.all) {
-            return status;
+        if keys.intersects(self.others) {
+            status = self.with_all_codes(status, span, values, keys);
+        } else if let Some(value) = self.usual.and_then(|key| values.in_span(key))
+            && let Some(response) = HTTP.classify(code(value), &|_| None)
+        {
+            status.add(span, Codes::Http, value, response);
         }
-        if is_true(self.error.and_then(|key| values.in_span(key))) {
-            (status.has_error_tag, status.response) = (true, Response::ServerError);
+        status.is_failed = status.response.is_failure(status.code);
+        if !self.rules.is_empty()
+            && let Some(rule) = self.rules.find(span, values, memo)
+        {
+            status.overrule(rule.is_failure);
         }
-        if let Some([current, former]) = self.http_codes {
-            for key in [former, current] {
-                if let Some(value) = values.in_span(key) {
-                    status.add_http_code(value);
-                }
-            }
+        if status.is_upgraded {
+            status.response = Response::Wait;
         }
-        if let Some(keys) = self.grpc_codes {
-            for key in keys {
-                if let Some(value) = values.in_span(key) {
-                    status.add_grpc_code(value);
-                }
-            }
-        }
+        status.is_grpc = status.is_failed && !status.is_failed_call();
         status
+    }
+
+    /// It is not inlined, so that the loop over the spans stays small.
+    #[inline(never)]
+    fn with_all_codes(
+        &self,
+        mut status: SpanStatus,
+        span: &Span<'_>,
+        values: Values<'_, '_>,
+        keys: KeySet,
+    ) -> SpanStatus {
+        self.for_each_reading(span, values, keys, |it| {
+            status.add(span, it.row.codes, it.value, it.response);
+        });
+        status
+    }
+
+    #[inline]
+    fn for_each_reading<'a>(
+        &self,
+        span: &Span<'_>,
+        values: Values<'_, 'a>,
+        keys: KeySet,
+        mut visit: impl FnMut(Reading<'a>),
+    ) {
+        // Few codes need a context. As a wanted key, `rpc.system` would take time for each successful call.
+        let context = |key: &str| {
+            let mut attributes = span.attributes().map_while(Result::ok);
+            let found = attributes.find(|it| it.key == key.as_bytes());
+            found.map(|it| code(it.value))
+        };
+        let present = self.keys.iter();
+        for key in present.filter(|key| keys.intersects(key.index.into())) {
+            let Some(value) = values.in_span(key.index) else {
+                continue;
+            };
+            for row in &key.rows {
+                if let Some(response) = row.classify(code(value), &context) {
+                    visit(Reading {
+                        key: key.name,
+                        value,
+                        row,
+                        response,
+                    });
+                }
+            }
+        }
     }
 }
 
@@ -133,110 +230,68 @@ impl SpanStatus {
                 && (self.http == HttpClass::ServerError || self.has_error_tag)
     }
 
-    /// Returns whether it has failed by a fault of the server. `api` has the rule, next to its form in TraceQL.
+    /// Returns whether it has failed, and neither an answer such as 404 nor a rule of the tenant excuses that.
     #[inline]
     pub(crate) fn is_failed_request(self) -> bool {
-        self.response.is_failure(self.code)
+        self.is_failed
+    }
+
+    /// Returns whether it has an HTTP status code, in any spelling.
+    #[inline]
+    pub(crate) fn is_http(self) -> bool {
+        self.is_http
     }
 
     #[inline]
-    fn add_http_code(&mut self, value: AnyValue<'_>) {
-        let code = number(value).unwrap_or_default();
-        self.response = self.response.max(Response::of_http(code));
-        self.http = match code {
-            // Not all 3xx codes lead to another server: 304 is a final response. See
-            // <https://www.rfc-editor.org/rfc/rfc9110#section-15.4>.
-            301..=303 | 307 | 308 => HttpClass::Redirect,
-            100..400 => HttpClass::Success,
-            400..500 => HttpClass::ClientError,
-            500..600 => HttpClass::ServerError,
-            _ => HttpClass::Unknown,
-        };
+    fn add(&mut self, span: &Span<'_>, codes: Codes, value: AnyValue<'_>, response: Response) {
+        match response {
+            Response::Wait => self.is_upgraded = true,
+            Response::Refusal if !can_be_excused(span) => {}
+            _ => self.response = self.response.max(response),
+        }
+        self.has_error_tag |= codes == Codes::Flag;
+        if codes == Codes::Http && !self.is_http() {
+            self.is_http = true;
+            self.http = match code(value).number().unwrap_or_default() {
+                // Not all 3xx codes lead to another server: 304 is a final response. See
+                // <https://www.rfc-editor.org/rfc/rfc9110#section-15.4>.
+                301..=303 | 307 | 308 => HttpClass::Redirect,
+                100..400 => HttpClass::Success,
+                400..500 => HttpClass::ClientError,
+                500..600 => HttpClass::ServerError,
+                _ => HttpClass::Unknown,
+            };
+        }
     }
 
+    /// Applies the result of a tenant's rule.
     #[inline]
-    fn add_grpc_code(&mut self, value: AnyValue<'_>) {
-        let response = match (number(value), value) {
-            (Some(code), _) => Response::of_grpc(code),
-            (None, AnyValue::String(name)) => Response::of_grpc_name(name),
-            _ => Response::Other,
-        };
-        self.response = self.response.max(response);
-        self.is_grpc |= response != Response::Other;
+    fn overrule(&mut self, is_failed: bool) {
+        if is_failed && !self.response.is_error() {
+            self.response = Response::ServerError;
+        } else if !is_failed && (self.is_failed || self.response.is_error()) {
+            self.response = Response::Refusal;
+        }
+        self.is_failed = is_failed;
     }
 }
 
+/// Returns whether a span is a server or a call to one. A job or a consumer has no caller whom a 4xx could blame.
 #[inline]
-fn number(value: AnyValue<'_>) -> Option<i64> {
+fn can_be_excused(span: &Span<'_>) -> bool {
+    matches!(span.kind, kind::SERVER | kind::CLIENT | kind::PRODUCER)
+}
+
+#[inline]
+fn code(value: AnyValue<'_>) -> Code<'_> {
     match value {
-        AnyValue::Int(number) => Some(number),
-        AnyValue::Double(number) => Some(number as i64),
-        // Zipkin's tags are always text.
-        AnyValue::String(text) => str::from_utf8(text).ok()?.parse().ok(),
-        _ => None,
+        AnyValue::Int(number) => Code::Number(number),
+        AnyValue::Double(number) => Code::Number(number as i64),
+        AnyValue::String(text) => Code::Text(text),
+        AnyValue::Bool(true) => Code::True,
+        _ => Code::Other,
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use prost::Message as _;
-    use proto::otlp::common::any_value::Value::{BoolValue, DoubleValue, IntValue, StringValue};
-    use proto::otlp::common::{AnyValue, KeyValue};
-
-    use super::*;
-
-    #[test]
-    fn three_rules_for_failures_differ_on_purpose() {
-        let (unset, ok, error) = (0, 1, 2);
-        let ([http, former], [grpc, rpc]) = (HTTP_CODE_KEYS, GRPC_CODE_KEYS);
-        let (int, text) = (IntValue, |text: &str| StringValue(text.to_owned()));
-        let tag = |is_set| (ERROR_KEY, BoolValue(is_set));
-        // The results are for span metrics, service graphs and the verdict.
-        #[rustfmt::skip]
-        let cases = [
-            ("no status", unset, vec![], [false, false, false]),
-            ("only a status", error, vec![], [true, true, true]),
-            ("success", unset, vec![(http, int(200))], [false, false, false]),
-            ("exception after 200", error, vec![(http, int(200))], [true, true, true]),
-            ("404 of a client", error, vec![(http, int(404))], [true, true, false]),
-            ("404 of a server", unset, vec![(http, int(404))], [false, false, false]),
-            ("500", unset, vec![(http, int(500))], [false, true, true]),
-            ("503 as text", unset, vec![(former, text("503"))], [false, true, true]),
-            ("500 as a double", unset, vec![(http, DoubleValue(500.0))], [false, true, true]),
-            ("500 that is meant to be ok", ok, vec![(http, int(500))], [false, false, false]),
-            ("former name disagrees", unset, vec![(http, int(200)), (former, int(500))], [false, false, true]),
-            ("current name has no number", unset, vec![(http, text("-")), (former, int(500))], [false, false, true]),
-            ("tag", unset, vec![tag(true)], [false, true, true]),
-            ("tag as text", unset, vec![(ERROR_KEY, text("true"))], [false, true, true]),
-            ("false tag", unset, vec![tag(false)], [false, false, false]),
-            ("tag with 404", unset, vec![tag(true), (http, int(404))], [false, true, false]),
-            ("INTERNAL", unset, vec![(grpc, int(13))], [false, false, true]),
-            ("NOT_FOUND", error, vec![(rpc, text("NOT_FOUND"))], [true, true, false]),
-        ];
-        let mut wanted = WantedKeys::default();
-        let reader = StatusKeys::new(true, None, &mut wanted);
-        for (name, status_code, attributes, want) in cases {
-            let attributes = attributes.into_iter().map(|(key, value)| KeyValue {
-                key: key.to_owned(),
-                value: Some(AnyValue { value: Some(value) }),
-                ..Default::default()
-            });
-            let attributes: Vec<_> = attributes.map(|it| it.encode_to_vec()).collect();
-            let (mut values, mut keys) = (vec![None; wanted.len()], KeySet::default());
-            for attribute in &attributes {
-                keys.add(wanted.collect(attribute, &mut values).unwrap());
-            }
-            let span = Span {
-                status_code,
-                ..Span::default()
-            };
-            let values = Values {
-                resource: &[],
-                span: &values,
-            };
-            let it = reader.read(&span, values, keys);
-            let got = [it.is_error(), it.is_failed_call(), it.is_failed_request()];
-            assert_eq!(got, want, "{name}");
-        }
-    }
-}
+mod tests;

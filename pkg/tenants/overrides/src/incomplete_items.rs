@@ -5,6 +5,7 @@
 //! warning: docs/internals/adr/0071-incomplete-items.md.
 
 use settings::{Node, Problem};
+use tenant_config::FailuresConfig;
 use tenant_config::layout::accepts_null;
 use tenant_config::remote_write::relabel::RelabelAction;
 
@@ -50,6 +51,12 @@ pub(crate) fn remove(document: &mut Node) -> Vec<Problem> {
                 }
                 _ => {}
             }
+        }
+    }
+    for list in FailuresConfig::LISTS {
+        let path = format!("{}.{list}", FailuresConfig::PATH);
+        if let Some(rules) = document.get_path_mut(&keys(&path)) {
+            removals.failure_rules(rules, &path);
         }
     }
     if let Some(destinations) = document.get_path_mut(&[GENERATOR, "remote_write"]) {
@@ -165,6 +172,21 @@ impl Removals {
                 }
             }
             policy.entries().iter().any(|side| !side.value().is_null())
+        });
+    }
+
+    /// Removes each rule that lacks a part, because it would match more spans without it.
+    fn failure_rules(&mut self, list: &mut Node, path: &str) {
+        list.retain_items(|index, rule| {
+            let (path, stays) = (format!("{path}[{index}]"), is_complete(rule));
+            if let Some(key) = missing_in_side(rule) {
+                self.add(rule, &path, key, "this rule");
+            }
+            if let Some(conditions) = rule.get_mut("attributes") {
+                let path = format!("{path}.attributes");
+                self.items(conditions, &path, "this rule", missing_in_condition);
+            }
+            stays
         });
     }
 

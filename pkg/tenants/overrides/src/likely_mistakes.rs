@@ -60,6 +60,7 @@ pub(crate) fn between(layer: &Layer, below: &[&Layer], above: &[&Layer]) -> Prob
     linter.destinations();
     linter.filters();
     linter.span_kinds();
+    linter.failure_rules();
     linter.relabel_rules();
     linter.unused_settings();
     linter.warnings

@@ -6,6 +6,7 @@
 
 pub mod compatibility;
 pub mod cost_attribution;
+pub mod failures;
 pub mod host_info;
 pub mod ignored_tempo_keys;
 pub mod ingestion;
@@ -36,6 +37,7 @@ pub use api::processors::{Processor, Processors};
 
 pub use self::compatibility::Compatibility;
 pub use self::cost_attribution::CostAttributionConfig;
+pub use self::failures::FailuresConfig;
 pub use self::ingestion::{IngestionConfig, RateStrategy};
 pub use self::local_blocks::LocalBlocksConfig;
 pub use self::metric_names::{HistogramUnit, MetricNames};
@@ -78,6 +80,8 @@ pub struct TenantConfig {
     pub allowed_processors: Option<Processors>,
     /// Settings of each processor.
     pub processor: ProcessorDocument,
+    /// Rules for which spans have failed, for the processor `requests`, problems and pages.
+    pub failures: FailuresConfig,
     /// Settings of the tenant's series.
     pub registry: RegistryConfig,
     /// Interval at which samples are collected; at least 1s, and 0s inherits. Each active series
@@ -184,6 +188,7 @@ impl TenantConfig {
             &self.processor.service_graphs,
             &self.processor.host_info,
             &self.processor.requests,
+            &self.failures,
         )
     }
 
@@ -220,6 +225,7 @@ impl Default for TenantConfig {
             processors: Processors::default(),
             allowed_processors: None,
             processor: ProcessorDocument::default(),
+            failures: FailuresConfig::default(),
             registry: RegistryConfig::default(),
             collection_interval: COLLECTION_INTERVAL,
             ingestion_time_range_slack: Compatibility::default().slack(),

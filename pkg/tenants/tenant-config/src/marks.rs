@@ -72,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    /// The user-configurable overrides of Tempo 2.10, and their equivalents for `requests`.
+    /// The user-configurable overrides of Tempo 2.10, their equivalents for `requests`, and rules for failures.
     const SETTABLE: &[&str] = &[
         "cost_attribution.dimensions",
         "forwarders",
@@ -87,6 +87,8 @@ mod tests {
         "metrics_generator.separate_environments",
         "metrics_generator.span_name_sanitization",
         "metrics_generator.trace_id_label_name",
+        "metrics_generator.failures.exclude",
+        "metrics_generator.failures.include",
         "metrics_generator.processor.host_info.host_identifiers",
         "metrics_generator.processor.host_info.metric_name",
         "metrics_generator.processor.requests.dimension_mappings",

@@ -10,7 +10,6 @@ use api::processors::Processor;
 use patterns::FilterPattern;
 use settings::{Problem, duration};
 
-use crate::TenantConfig;
 use crate::metric_names::metric_name_problem;
 use crate::query_metrics::{MAX_QUERY_METRICS, QueryMetricConfig};
 use crate::remote_write::relabel::{RelabelAction, RelabelConfig, is_label_name};
@@ -18,6 +17,7 @@ use crate::remote_write::{headers, validate_list};
 use crate::span_metrics::{
     DimensionMapping, FilterPolicy, MatchType, PolicyAttribute, PolicyMatch, SpanMetricsConfig,
 };
+use crate::{FailuresConfig, TenantConfig};
 
 const MIN_COLLECTION_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -42,6 +42,7 @@ pub fn validate_tenant(config: &TenantConfig) -> Vec<Problem> {
     let mut problems = Found(Vec::new());
     problems.registry(config);
     problems.environment_label(config);
+    problems.failures(&config.failures);
     problems.positive(
         "metrics_generator.ingestion_time_range_slack",
         config.ingestion_time_range_slack,
@@ -413,6 +414,14 @@ impl Found {
                 if let Some(spans) = spans {
                     self.policy_match(&format!("{path}.{side}"), spans);
                 }
+            }
+        }
+    }
+
+    fn failures(&mut self, config: &FailuresConfig) {
+        for (list, rules) in [("include", &config.include), ("exclude", &config.exclude)] {
+            for (index, rule) in rules.iter().enumerate() {
+                self.policy_match(&format!("{}.{list}[{index}]", FailuresConfig::PATH), rule);
             }
         }
     }

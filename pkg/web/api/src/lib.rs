@@ -10,6 +10,7 @@ pub mod attention;
 pub mod backup;
 pub mod condition;
 pub mod environments;
+pub mod failures;
 pub mod kafka;
 pub mod listeners;
 pub mod log_level;

@@ -1,6 +1,6 @@
 //! Prepared TraceQL queries about the services of a tenant, for links and as examples.
 
-use api::requests::{Condition, REQUESTS};
+use api::requests::REQUESTS;
 use api::services::{EdgeSummary, NodeKind, RequestStats, ServicesResponse};
 
 /// The duration of a slow request if a service has no histogram, in seconds.
@@ -11,6 +11,13 @@ const DATABASE: &str = "database";
 
 /// Characters that end the name of an attribute in a query, besides white space.
 const NAME_ENDS: &str = "{}()=~!<>&|^,\"`\\";
+
+/// The condition for failed spans in a prepared query.
+const FAILED: &str = "status = error";
+
+/// The comment at the end of a query in which the page `/query` replaces [`FAILED`] by the tenant's whole condition.
+/// That one is too long for each row of a table, and depends on the attributes of the stored spans.
+const ALL_FAILURES: &str = " // corrected by status codes and rules";
 
 /// A query with a title that says what it finds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,18 +78,25 @@ pub fn escaped(text: &str) -> String {
 /// Finds the failed spans of a service.
 pub(crate) fn errors_of(service: &str, requests: &RequestStats) -> String {
     format!(
-        "{{ resource.service.name = {} && {} }}",
+        "{{ resource.service.name = {} && {FAILED} }}{}",
         quoted(service),
-        failed(requests.differs_from_status)
+        correction(requests.differs_from_status)
     )
 }
 
-/// Returns the condition for failed spans. The whole one is hard to read, so the status stands for it if it can.
-fn failed(differs_from_status: bool) -> String {
-    match differs_from_status {
-        true => Condition::Failure.to_string(),
-        false => "status = error".to_owned(),
+/// Returns the end of a query for failed spans. Their whole condition is hard to read, so the status stands for it if it can.
+fn correction(differs_from_status: bool) -> &'static str {
+    if differs_from_status {
+        ALL_FAILURES
+    } else {
+        ""
     }
+}
+
+/// Returns the parts of a prepared query before and after the place for the whole condition of failed spans, if it
+/// asks for that.
+pub fn around_failures(query: &str) -> Option<(&str, &str)> {
+    query.strip_suffix(ALL_FAILURES)?.rsplit_once(FAILED)
 }
 
 /// Finds the slowest of the requests that a service served.
@@ -139,12 +153,12 @@ pub fn examples(services: &ServicesResponse) -> Vec<PreparedQuery> {
             .filter(|service| measure(&service.requests) > 0.0);
         busy.max_by(|one, other| measure(&one.requests).total_cmp(&measure(&other.requests)))
     };
-    let failed = failed(own.clone().any(|it| it.requests.differs_from_status));
+    let end = correction(own.clone().any(|it| it.requests.differs_from_status));
     let mut examples = vec![
         PreparedQuery::new("Spans per second by service", DEFAULT),
         PreparedQuery::new(
             "Errors by endpoint",
-            format!("{{ {failed} && {REQUESTS} }} | rate() by (resource.service.name, name)"),
+            format!("{{ {FAILED} && {REQUESTS} }} | rate() by (resource.service.name, name){end}"),
         ),
         PreparedQuery::new(
             "95th percentile of requests by service",
@@ -152,10 +166,13 @@ pub fn examples(services: &ServicesResponse) -> Vec<PreparedQuery> {
                 "{{ {REQUESTS} }} | quantile_over_time(duration, .95) by (resource.service.name)"
             ),
         ),
-        PreparedQuery::new("Failed requests", format!("{{ {REQUESTS} && {failed} }}")),
+        PreparedQuery::new(
+            "Failed requests",
+            format!("{{ {REQUESTS} && {FAILED} }}{end}"),
+        ),
         PreparedQuery::new(
             "What failed requests have in common",
-            format!("{{ {REQUESTS} }} | compare({{ {failed} }})"),
+            format!("{{ {REQUESTS} }} | compare({{ {FAILED} }}){end}"),
         ),
     ];
     if let Some(failing) = most(|requests| requests.errors_per_second) {
@@ -239,6 +256,24 @@ mod tests {
             }
         }
         assert_eq!(attribute("span", "http.route"), "span.http.route");
+    }
+
+    #[test]
+    fn queries_ask_for_the_whole_condition_only_if_the_status_is_misleading() {
+        for (differs_from_status, want) in [(false, 0), (true, 4)] {
+            let mut shop = shop(FAILED);
+            shop.services[0].requests.differs_from_status = differs_from_status;
+            let examples = examples(&shop);
+            let parts = Vec::from_iter(examples.iter().filter_map(|it| around_failures(&it.query)));
+            assert_eq!(parts.len(), want);
+            for (before, after) in parts {
+                let query = format!("{before}span.a = \"b\"{after}");
+                assert!(query_syntax::parse(&query).is_ok(), "{query}");
+            }
+            for it in examples {
+                assert!(query_syntax::parse(&it.query).is_ok(), "{it:?}");
+            }
+        }
     }
 
     #[test]

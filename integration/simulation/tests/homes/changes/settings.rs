@@ -164,6 +164,8 @@ const WITHOUT_EFFECT: &[&str] = &[
     "allowed_processors",
     // It decides which spans arrive.
     "ingestion_time_range_slack",
+    // They decide which requests have failed.
+    "failures",
     // They concern exemplars, recent spans and requests.
     "trace_id_label_name",
     "spans.max_exemplars_per_series",

@@ -99,6 +99,7 @@ impl Tenants {
             .sum();
         // Without filters and mappings no push is costly, so the instance need not be looked up.
         if mapped == 0
+            && config.failures.is_empty()
             && spans.filter_policies.is_empty()
             && graphs.filter_policies.is_empty()
             && config.processor.requests.filter_policies.is_empty()
@@ -124,6 +125,7 @@ impl Tenants {
                 .iter()
                 .flatten()
                 .flat_map(|filter| filter.patterns())
+                .chain(processors.failure_patterns())
         };
         let costs = conditions().map(|pattern| match pattern {
             None => 1,

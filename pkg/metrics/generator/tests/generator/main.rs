@@ -9,6 +9,7 @@
 mod duplicate_pushes;
 mod edge_transfer;
 mod exemplars;
+mod failed_spans;
 mod harness;
 mod kafka_backlog;
 mod query_counters;

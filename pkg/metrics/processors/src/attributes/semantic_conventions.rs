@@ -88,10 +88,7 @@ const ATTRIBUTES: &[Attribute] = &[
     attribute(Subject::Callee, &["host.name"]),
     attribute(Subject::Callee, &["url.full", "http.url"]),
     attribute(Subject::Callee, &["url.domain"]),
-    attribute(
-        Subject::Callee,
-        &["http.response.status_code", "http.status_code"],
-    ),
+    attribute(Subject::Callee, &api::failures::HTTP_CODE_KEYS),
 ];
 
 /// The former name of `server.address` on client spans. On server spans it named the caller.

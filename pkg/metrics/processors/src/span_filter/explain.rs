@@ -87,7 +87,7 @@ impl SpanFilter {
 }
 
 /// Describes the condition that does not hold, or all conditions if each holds.
-fn clauses(
+pub(super) fn clauses(
     wanted: &PolicyMatch,
     conditions: &[Condition],
     failing: Option<usize>,

@@ -10,7 +10,7 @@ use super::metric_definitions::{calls_metric, duration_metric};
 use crate::attributes::{Values, WantedKeys};
 use crate::request_store::RequestRules;
 use crate::rule::Rule;
-use crate::span_status::SpanStatus;
+use crate::span_status::StatusKeys;
 
 /// The processor `requests` of one tenant.
 #[derive(Debug)]
@@ -71,22 +71,14 @@ impl Requests {
         &self,
         span: &Span<'_>,
         values: Values<'_, '_>,
-        status: SpanStatus,
+        status_keys: &StatusKeys,
     ) -> Vec<Rule> {
+        let status = status_keys.read_all(span, values);
         let classified = self.metrics.classifier.classify(span, values, status);
         if !classified.role.may_count() {
             return Vec::new();
         }
-        let class = classified.class;
-        let outcome = match (class.is_failed, status.is_error()) {
-            (true, true) => "is error: failed",
-            (true, false) => "is unset, but an attribute shows a server error: failed",
-            (false, true) => {
-                "is error, but an answer such as 404 is no fault of the server: not failed"
-            }
-            (false, false) => "is no error: not failed",
-        };
-        let mut rules = vec![Rule::new("status", outcome)];
+        let mut rules = vec![status_keys.explain(span, values)];
         rules.extend(self.metrics.explain(&self.config, span, values));
         rules
     }

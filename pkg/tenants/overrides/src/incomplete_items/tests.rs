@@ -184,3 +184,21 @@ fn invalid_item_is_reported_at_its_key_without_a_value() {
     let want = "filter_policies[0].exclude.match_type: has no value, and the item is invalid";
     assert!(problems.contains(want), "{problems}");
 }
+
+#[test]
+fn rule_for_failures_with_a_gap_is_reported_and_ignored() {
+    let complete = "{match_type: strict, attributes: [{key: name, value: a}]}";
+    for gap in [
+        "{match_type: strict}",
+        "{match_type: strict, attributes: [{key: ~, value: a}]}",
+        "{match_type: strict, attributes: [{key: name, value: a}, {key: kind, value: }]}",
+    ] {
+        let rules = format!("[{gap}, {complete}]");
+        let (config, warnings) =
+            load(&format!("failures: {{include: {rules}, exclude: {rules}}}")).unwrap();
+        let kept = [config.failures.include.len(), config.failures.exclude.len()];
+        assert_eq!(kept, [1, 1], "{gap}");
+        let ignored = |it: &&Problem| it.message.contains("so this rule is ignored");
+        assert_eq!(warnings.iter().filter(ignored).count(), 2, "{gap}");
+    }
+}

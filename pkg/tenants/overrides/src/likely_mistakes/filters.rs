@@ -1,10 +1,11 @@
-//! Rules about `filter_policies`: conditions that no span can meet, or that all spans meet.
+//! Rules about `filter_policies` and `failures`: conditions that no span can meet, or that all spans meet.
 
 use std::collections::HashMap;
 
 use patterns::FilterPattern;
 use regex::bytes::{Regex, RegexBuilder};
 use settings::closest_name;
+use tenant_config::FailuresConfig;
 use tenant_config::span_metrics::{MatchType, PolicyAttribute, PolicyValue};
 
 use super::attribute_names::{UNSCOPED, meant_attribute};
@@ -69,6 +70,17 @@ impl Linter<'_> {
                 {
                     self.conditions(&side, &mut Expected::new(), &dimensions);
                 }
+            }
+        }
+    }
+
+    pub(super) fn failure_rules(&mut self) {
+        for list in FailuresConfig::LISTS {
+            for rule in self
+                .root()
+                .list(&format!("{}.{list}", FailuresConfig::PATH))
+            {
+                self.conditions(&rule, &mut Expected::new(), &[]);
             }
         }
     }

@@ -251,6 +251,11 @@ fn conditions_that_never_match_are_named() {
         let table: String = lines.collect();
         check(&format!("{SPAN_METRICS}.filter_policies.include"), &table);
         check(&format!("{SERVICE_GRAPHS}.filter_policies.exclude"), &table);
+        let rules = table.lines().map(|line| {
+            let (rule, want) = line.split_at(line.find(" => ").unwrap_or(line.len()));
+            format!("exclude: [{{{rule}}}]{want}\n")
+        });
+        check("metrics_generator.failures", &rules.collect::<String>());
     }
 }
 

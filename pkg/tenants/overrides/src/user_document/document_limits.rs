@@ -9,6 +9,7 @@ use std::time::Duration;
 use patterns::{Budget, FilterPattern, PatternError};
 use serde_json::Value;
 use settings::{Problem, Problems, duration};
+use tenant_config::FailuresConfig;
 use tenant_config::metric_names::metric_name_problem;
 
 use crate::duplicate_dimension_labels::duplicate_labels;
@@ -51,7 +52,7 @@ const MAX_FILTER_VALUE_BYTES: usize = 64 << 10;
 /// A regular expression of a filter, with its dotted path.
 pub(crate) type Expression = (String, Arc<FilterPattern>);
 
-/// Returns the regular expressions of all filters, without compiling them.
+/// Returns the regular expressions of all filters and rules for failures, without compiling them.
 ///
 /// # Errors
 ///
@@ -59,28 +60,16 @@ pub(crate) type Expression = (String, Arc<FilterPattern>);
 pub(crate) fn expressions(document: &Value) -> Result<Vec<Expression>, Problems> {
     let mut expressions = Vec::new();
     let mut count = 0;
-    for processor in ["span_metrics", "service_graphs", "requests"] {
-        let path = format!("/metrics_generator/processor/{processor}/filter_policies");
-        let policies = document.pointer(&path).and_then(Value::as_array);
-        for (index, policy) in policies.into_iter().flatten().enumerate() {
-            for side in ["include", "include_any", "exclude"] {
-                let is_regex = policy.pointer(&format!("/{side}/match_type"));
-                if is_regex.and_then(Value::as_str) != Some("regex") {
-                    continue;
-                }
-                let attributes = policy.pointer(&format!("/{side}/attributes"));
-                let attributes = attributes.and_then(Value::as_array).into_iter().flatten();
-                for (at, attribute) in attributes.enumerate() {
-                    count += 1;
-                    let text = attribute.get("value").and_then(Value::as_str);
-                    if let Some(text) = text {
-                        let path = format!(
-                            "metrics_generator.processor.{processor}.filter_policies[{index}]\
-                             .{side}.attributes[{at}].value"
-                        );
-                        expressions.push((path, FilterPattern::shared(text)));
-                    }
-                }
+    for (path, spans) in policy_matches(document) {
+        if spans.get("match_type").and_then(Value::as_str) != Some("regex") {
+            continue;
+        }
+        let attributes = spans.get("attributes").and_then(Value::as_array);
+        for (at, attribute) in attributes.into_iter().flatten().enumerate() {
+            count += 1;
+            if let Some(text) = attribute.get("value").and_then(Value::as_str) {
+                let path = format!("{path}.attributes[{at}].value");
+                expressions.push((path, FilterPattern::shared(text)));
             }
         }
     }
@@ -90,6 +79,28 @@ pub(crate) fn expressions(document: &Value) -> Result<Vec<Expression>, Problems>
         return Err(Problem::new("", message).into());
     }
     Ok(expressions)
+}
+
+/// Returns the sides of all filter policies and the rules for failures, each with its dotted path.
+fn policy_matches(document: &Value) -> Vec<(String, &Value)> {
+    let items = |path: String| {
+        let list = document.pointer(&format!("/{}", path.replace('.', "/")));
+        let items = list.and_then(Value::as_array).into_iter().flatten();
+        (items.enumerate()).map(move |(index, item)| (format!("{path}[{index}]"), item))
+    };
+    let mut found = Vec::new();
+    for processor in ["span_metrics", "service_graphs", "requests"] {
+        let path = format!("metrics_generator.processor.{processor}.filter_policies");
+        for (path, policy) in items(path) {
+            for side in ["include", "include_any", "exclude"] {
+                found.extend(policy.get(side).map(|it| (format!("{path}.{side}"), it)));
+            }
+        }
+    }
+    for list in FailuresConfig::LISTS {
+        found.extend(items(format!("{}.{list}", FailuresConfig::PATH)));
+    }
+    found
 }
 
 /// Compiles the expressions of a request within one budget.

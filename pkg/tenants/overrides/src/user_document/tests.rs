@@ -215,6 +215,26 @@ fn limits_the_nesting_depth() {
 }
 
 #[test]
+fn rules_for_failures_have_the_checks_and_share_the_limits_of_filters() {
+    let with = |count: usize, key: &str, expression: &str| {
+        let attributes = vec![json!({"key": key, "value": expression}); count];
+        let spans = json!({"match_type": "regex", "attributes": attributes});
+        let processor = json!({"requests": {"filter_policies": [{"exclude": spans}]}});
+        let failures = json!({"include": [spans], "exclude": [spans]});
+        sent(&json!({"metrics_generator": {"processor": processor, "failures": failures}}))
+            .map(drop)
+    };
+    assert_eq!(with(10, "name", "a"), Ok(()));
+    let many = with(11, "name", "a").unwrap_err();
+    assert_eq!(many, "has 33 regular expressions; at most 32 are accepted");
+    for (key, expression, wrong) in [("route", "a", "key"), ("name", "(", "value")] {
+        let problems = with(1, key, expression).unwrap_err();
+        let path = format!("metrics_generator.failures.exclude[0].attributes[0].{wrong}");
+        assert!(problems.contains(&path), "{problems}");
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn limits_number_and_complexity_of_regular_expressions() {
     let filters = |count: usize, expression: &str| {

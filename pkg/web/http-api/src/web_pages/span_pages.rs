@@ -1,6 +1,7 @@
 //! Serves the pages about recent spans: `/query`, `/trace` and `/why`.
 
 mod differences;
+mod failure_conditions;
 mod narrower_queries;
 mod query_results;
 mod reasons;
@@ -169,7 +170,10 @@ pub(super) async fn query(
     Query(parameters): Query<QueryParameters>,
     viewer: Viewer,
 ) -> Response {
-    let asked = parameters.into_request();
+    let mut asked = parameters.into_request();
+    if let Some(query) = ui.with_all_failures(&viewer.tenant, &asked).await {
+        asked.query = query;
+    }
     let (services, result) = tokio::join!(
         ui.services.map(&viewer.tenant),
         ui.run_query(&viewer.tenant, &asked)

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use api::failures::SPELLINGS;
 use query_syntax::Value;
 use query_syntax::ast::{Body, Expr, Field, Function, MetricsQuery};
 use traceql::results::{Label, ResultSet};
@@ -22,9 +23,10 @@ const MIN_DIFFERENCE: f64 = 0.05;
 /// The smallest z-score of that difference. It is high because hundreds of values are tested.
 const MIN_Z_SCORE: f64 = 3.0;
 
-/// Fields that say that a span failed. A selection by one implies the others.
-const OUTCOMES: [&str; 4] = [
+/// Fields that say that a span failed, besides the [`SPELLINGS`]. A selection by one implies the others.
+const OUTCOMES: [&str; 5] = [
     "status",
+    "outcome",
     "statusMessage",
     "otel.status_description",
     "http.status_text",
@@ -190,6 +192,7 @@ pub(super) fn is_ephemeral(key: &str) -> bool {
 
 pub(super) fn is_outcome(key: &str) -> bool {
     OUTCOMES.contains(&key)
+        || SPELLINGS.iter().any(|row| row.keys.contains(&key))
         || OUTCOME_ENDINGS.iter().any(|ending| key.ends_with(ending))
         || has_word(key, &OUTCOME_WORDS)
 }

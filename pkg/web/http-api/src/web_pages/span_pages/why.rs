@@ -9,6 +9,7 @@ mod tables;
 
 use std::collections::HashMap;
 
+use api::failures::Conditions;
 use api::problems::{Problem, ProblemKind};
 use api::services::ServicesResponse;
 use axum::extract::rejection::QueryRejection;
@@ -20,9 +21,9 @@ use ui::why::{Basis, Findings, Subject};
 
 use self::groups::{Group, total};
 use self::reader::{Reader, Window};
-use self::selectors::{ANSWER, ERROR, FAILURE, REQUESTS, SERVICE, Spans};
+use self::selectors::{REQUESTS, SERVICE, Spans};
 use super::query_results::FoundTraces;
-use super::{Ui, Viewer, problem};
+use super::{NANOS_PER_SECOND, Ui, Viewer, problem};
 
 /// The longest part of a problem that is read, in seconds. It bounds the cost of the page.
 const DURING_SECONDS: u64 = 300;
@@ -58,6 +59,8 @@ struct Inquiry<'a> {
     service: &'a str,
     environment: Option<&'a str>,
     kind: ProblemKind,
+    /// The conditions for errors, for answers such as 404, and for failures.
+    conditions: Conditions,
     during: Window,
     before: Window,
 }
@@ -122,9 +125,13 @@ pub(in super::super) async fn page(
             service: &asked.service,
             environment: viewer.frame.environment.as_deref(),
             kind: asked.kind,
+            conditions: Conditions::default(),
             during: (since.max(end.saturating_sub(DURING_SECONDS)), end),
             before: (before_end.saturating_sub(BEFORE_SECONDS), before_end),
         };
+        let ranges = [inquiry.around_start(), inquiry.during]
+            .map(|(start, end)| (start * NANOS_PER_SECOND, end * NANOS_PER_SECOND));
+        inquiry.conditions = ui.failure_conditions(&viewer.tenant, &ranges).await;
         let retention = ui.queries.retention(std::slice::from_ref(&viewer.tenant));
         if listed.is_some()
             && inquiry.before.0 < (now_ms / 1_000).saturating_sub(retention.as_secs())
@@ -247,7 +254,7 @@ impl Inquiry<'_> {
             .errors(
                 &Spans::of(self.service)
                     .within(self.environment)
-                    .with(&ERROR.to_string()),
+                    .with(&self.conditions.error()),
                 period,
                 None,
             )
@@ -325,18 +332,20 @@ impl Inquiry<'_> {
     /// count only if there are no other errors, or fewer than there are answers by which requests of callers fail.
     /// If a query fails, all errors count.
     async fn failure_condition(&mut self, spans: &Spans) -> (String, bool) {
+        let (error, answer) = (self.conditions.error(), self.conditions.refusal());
         // Each link repeats the condition, so it has only the parts that these spans need.
-        let lacks_status = spans.with(&format!("status != error && {ERROR}"));
+        let lacks_status = spans.with(&format!("status != error && {error}"));
         let is_error = match self.count(&lacks_status).await {
             Some(0) => "status = error".to_owned(),
-            _ => ERROR.to_string(),
+            _ => error,
         };
-        let answers = spans.with(&format!("{is_error} && {ANSWER}"));
+        let answers = spans.with(&format!("{is_error} && {answer}"));
         if self.count(&answers).await.unwrap_or(0) == 0 {
             return (is_error, false);
         }
-        let is_fault = format!("({is_error} && !{ANSWER})");
-        let felt = format!("{{ {REQUESTS} && {FAILURE} }} >> ({answers})");
+        let is_fault = format!("({is_error} && !{answer})");
+        let failure = self.conditions.failure();
+        let felt = format!("{{ {REQUESTS} && {failure} }} >> ({answers})");
         let felt = self.count(&felt).await;
         match (felt, self.count(&spans.with(&is_fault)).await) {
             (Some(0), Some(0)) => (is_error, true),

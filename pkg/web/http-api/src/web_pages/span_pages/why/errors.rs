@@ -2,25 +2,26 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
+use api::failures::{self, CONTEXT_KEYS, Codes, HTTP_CODE_KEYS, SPELLINGS};
+use api::requests::Response;
 use ui::format::exact;
 use ui::why::{Row, Table, Topic};
 
 use super::groups::{Group, MESSAGES, total};
 use super::reader::Window;
-use super::selectors::{ANSWER, ERROR, EXCEPTION, SERVICE, Spans, in_and_below};
+use super::selectors::{EXCEPTION, SERVICE, Spans, in_and_below};
 use super::tables::{OPERATION, row, shortened};
 use super::{Inquiry, Side};
 
-/// Fields with the type of an error, the most telling first.
-const ERROR_TYPES: [&str; 6] = [
-    "event.exception.type",
-    "span.error.type",
-    "span.http.response.status_code",
-    "span.http.status_code",
-    "span.rpc.response.status_code",
-    "span.rpc.grpc.status_code",
-];
+const EXCEPTION_TYPE: &str = "event.exception.type";
+
+/// The attributes with status codes and those that explain them, each with its field.
+static CODE_FIELDS: LazyLock<Vec<(&str, String)>> = LazyLock::new(|| {
+    let keys = failures::keys().into_iter().chain(CONTEXT_KEYS);
+    keys.map(|key| (key, format!("span.{key}"))).collect()
+});
 
 /// The factor by which an error must have become more frequent to be new.
 const MIN_GROWTH: f64 = 2.0;
@@ -39,16 +40,18 @@ impl Inquiry<'_> {
         window: Window,
         side: Option<&Side>,
     ) -> Table {
-        let by = [&OPERATION[..], &ERROR_TYPES, &MESSAGES].concat();
-        let errors = in_and_below(spans, &ERROR.to_string());
+        let mut by = [&OPERATION[..], &[EXCEPTION_TYPE], &MESSAGES].concat();
+        by.extend(CODE_FIELDS.iter().map(|(_, field)| field.as_str()));
+        let (error, answer) = (self.conditions.error(), self.conditions.refusal());
+        let errors = in_and_below(spans, &error);
         let own_exceptions = format!("{} && {EXCEPTION}", Spans::of(self.service).condition());
         let queries = [
-            format!("{{ {ERROR} }} !< ({errors})"),
+            format!("{{ {error} }} !< ({errors})"),
             // A failed child does not explain an exception: it can be the reaction to a usual error.
             in_and_below(spans, &own_exceptions),
             // Nor does an answer such as 404 explain the error of the span that received it.
             format!(
-                "({errors} | {{ {ANSWER} }}) < {{ status = error && ({EXCEPTION} || statusMessage != \"\") }}"
+                "({errors} | {{ {answer} }}) < {{ status = error && ({EXCEPTION} || statusMessage != \"\") }}"
             ),
         ];
         let mut found: Vec<Group> = Vec::new();
@@ -70,7 +73,7 @@ impl Inquiry<'_> {
         let mut scale = 0.0;
         if let Some(side) = side.filter(|side| found.len() > 1 && !side.before.is_empty()) {
             let all = side.spans.all();
-            let query = in_and_below(&all, &format!("({ERROR} || {EXCEPTION})"));
+            let query = in_and_below(&all, &format!("({error} || {EXCEPTION})"));
             before = self.reader.groups(&query, &by, self.before).await;
             // `side.before` lacks the spans that failed.
             let all = total(&self.reader.groups(&all, &[SERVICE], self.before).await);
@@ -107,9 +110,24 @@ impl Inquiry<'_> {
     }
 }
 
+/// Returns the fields that can have the type of a group's error, the most telling first.
+fn types(group: &Group) -> Vec<&'static str> {
+    let field = |key: &str| Some(CODE_FIELDS.iter().find(|it| it.0 == key)?.1.as_str());
+    let code = |key: &str| group.code(field(key)?);
+    let rows = SPELLINGS.iter().rev();
+    let keys = rows.filter(|row| row.codes != Codes::Flag).flat_map(|row| {
+        row.keys.iter().filter(move |key| {
+            let response = code(key).and_then(|it| row.classify(it, &code));
+            response.is_some_and(|it| it > Response::Wait)
+        })
+    });
+    let fields = keys.chain(&HTTP_CODE_KEYS).filter_map(|key| field(key));
+    [EXCEPTION_TYPE].into_iter().chain(fields).collect()
+}
+
 /// Returns the type and the pattern of the message.
 fn error_of(group: &Group) -> [&str; 2] {
-    [group.pattern(&ERROR_TYPES), group.pattern(&MESSAGES)]
+    [group.pattern(&types(group)), group.pattern(&MESSAGES)]
 }
 
 /// Returns what a row shows of a group: the error and the operation.
@@ -134,7 +152,7 @@ fn one_for_each_row(groups: impl Iterator<Item = Group>) -> Vec<Group> {
 }
 
 fn cells(group: &Group) -> Vec<String> {
-    let mut parts = vec![group.text(&ERROR_TYPES), group.text(&MESSAGES)];
+    let mut parts = vec![group.text(&types(group)), group.text(&MESSAGES)];
     parts.retain(|part| !part.is_empty());
     parts.dedup();
     let operation = OPERATION.map(|field| group.text(&[field])).join(" ");

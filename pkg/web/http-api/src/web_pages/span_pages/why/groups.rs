@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use api::failures::Code;
 use query_syntax::Value;
 use query_syntax::ast::Expr;
 use traceql::eval::summary::SummaryGroup;
@@ -40,6 +41,18 @@ impl Group {
             Some(text_of(value)).filter(|text| *value != Value::Nil && !text.is_empty())
         };
         fields.iter().find_map(text).unwrap_or_default()
+    }
+
+    /// Returns the value of a field as a status code.
+    pub(super) fn code(&self, field: &str) -> Option<Code<'_>> {
+        let (_, value) = self.fields.iter().find(|(own, _)| *own == field)?;
+        Some(match value {
+            Value::Nil => return None,
+            Value::Int(number) => Code::Number(*number),
+            Value::Float(number) => Code::Number(*number as i64),
+            Value::String(text) => Code::Text(text.as_bytes()),
+            _ => Code::Other,
+        })
     }
 
     /// Returns the pattern of the first of these fields that has a value, or an empty text.

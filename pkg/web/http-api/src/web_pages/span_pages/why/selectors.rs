@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use api::requests::Condition;
 pub(super) use api::requests::REQUESTS;
 use api::services::ServicesResponse;
 use traceql::results::{FoundSpan, SearchResult};
@@ -12,13 +11,6 @@ use super::super::query_results::text_of;
 use super::groups::{Group, total};
 
 pub(super) const SERVICE: &str = "resource.service.name";
-
-/// The condition for errors, with or without a status.
-pub(super) const ERROR: Condition = Condition::Error;
-/// The condition for answers that blame the request, such as 404 or `NOT_FOUND`.
-pub(super) const ANSWER: Condition = Condition::Refusal;
-/// The condition for errors that are no such answers.
-pub(super) const FAILURE: Condition = Condition::Failure;
 
 /// The condition for spans with an exception.
 pub(super) const EXCEPTION: &str =

@@ -5,7 +5,7 @@ use ui::why::{Basis, Row, Table, Topic};
 
 use super::groups::{Group, STATEMENTS};
 use super::reader::Window;
-use super::selectors::{FAILURE, REQUESTS, SERVICE, Spans, calling_requests};
+use super::selectors::{REQUESTS, SERVICE, Spans, calling_requests};
 use super::{Inquiry, Side};
 
 /// The number of rows of a table.
@@ -107,7 +107,7 @@ impl Inquiry<'_> {
         let spans = format!("(({bad}) << {{ kind = consumer }}) !<< (({bad}) << {{ {REQUESTS} }})");
         let groups = self.reader.groups(&spans, &OPERATION, self.during).await;
         // The errors of a summary lack a 5xx without a status.
-        let failed = format!("{spans} | {{ {FAILURE} }}");
+        let failed = format!("{spans} | {{ {} }}", self.conditions.failure());
         let failed = self.reader.groups(&failed, &OPERATION, self.during).await;
         // The query above is too long for a link.
         table(

@@ -288,6 +288,29 @@ fn codes_count_under_each_key_and_in_each_form() {
 }
 
 #[test]
+fn rules_of_the_tenant_decide_for_pages_and_problems() {
+    let rule = |code: &str| {
+        let attributes =
+            [serde_json::json!({"key": "span.http.response.status_code", "value": code})];
+        serde_json::json!([{"match_type": "strict", "attributes": attributes}])
+    };
+    let rules = serde_json::json!({"include": rule("429"), "exclude": rule("503")});
+    for ((http, status, is_failed), tenant) in for_both(&[("429", 0, true), ("503", 2, false)]) {
+        let mut config = TenantConfig::clone(&tenant.instance.config());
+        config.failures = serde_json::from_value(rules.clone()).unwrap();
+        let mut tenant = Tenant::with_config(ActivityMemory::new(1 << 20), config);
+        let report = tenant.play(120, |it| vec![it.answers(&[(http, status, 5)])]);
+        let failing = [("web", ProblemKind::Failing)];
+        assert_eq!(problems(&report), failing[..is_failed.into()], "{http}");
+        let requests = &service(&report, "web").requests;
+        assert_eq!(requests.errors_per_second > 4.9, is_failed, "{http}");
+        assert!(requests.differs_from_status, "{http}");
+        let on_edge = report.edges[0].requests.errors_per_second;
+        assert!(is_failed || on_edge < 0.01, "{http}: {on_edge}");
+    }
+}
+
+#[test]
 fn refused_calls_show_that_the_status_is_misleading() {
     let report = tenant().play(15, |tenant| {
         let mut lookup = tenant.served("404", 2);
@@ -376,6 +399,7 @@ fn proxy_is_not_named_if_edges_miss_the_failures_of_its_backend() {
     for (use_http_status, key, [good, bad]) in [
         (false, "http.response.status_code", ["200", "503"]),
         (true, "rpc.grpc.status_code", ["0", "13"]),
+        (true, "error.type", ["none", "timeout"]),
     ] {
         let mut config = TenantConfig::clone(&tenant().instance.config());
         config.processor.service_graphs.use_http_status = use_http_status;
