@@ -173,7 +173,7 @@ impl ServiceGraphs {
             })
             .collect();
         let environment = Environment::new(config, wanted);
-        let peers = Peers::new(settings, wanted);
+        let peers = Peers::new(config, wanted);
         let mut unknown_server_name = settings.unknown_server_name.clone();
         let unknown_node = (settings.count_unpaired_calls && !unknown_server_name.is_empty())
             .then(|| SideLabels::of_node(&std::mem::take(&mut unknown_server_name)));

@@ -282,6 +282,15 @@ async fn client_names_a_peer_by_any_name_of_the_attribute() {
 }
 
 #[tokio::test]
+async fn names_of_one_side_make_no_edge_with_the_defaults_of_tempo() {
+    let harness = graphs(|_| ());
+    let call = with(span(CLIENT, 1, 9, 10), &[("server.service.name", "pay")]);
+    harness.push_each([("web", call)]);
+    harness.expire();
+    assert_eq!(harness.edges().await, edges(&[]));
+}
+
+#[tokio::test]
 async fn paired_spans_are_kept_for_others_but_do_not_count_against_the_limit() {
     let harness = graphs(|settings| settings.max_items = 2);
     harness.push_each([("a", span(CLIENT, 1, 9, 1)), ("b", span(SERVER, 2, 1, 1))]);

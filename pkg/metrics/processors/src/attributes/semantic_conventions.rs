@@ -27,7 +27,7 @@ const fn attribute(subject: Subject, names: &'static [&'static str]) -> Attribut
 
 /// The attributes that have several names, or that always describe the callee.
 const ATTRIBUTES: &[Attribute] = &[
-    attribute(Subject::OtherSide, &["service.peer.name", "peer.service"]),
+    attribute(Subject::OtherSide, &PEER_SERVICE),
     attribute(
         Subject::OtherSide,
         &["network.peer.address", "net.sock.peer.addr", "net.peer.ip"],
@@ -94,6 +94,13 @@ const ATTRIBUTES: &[Attribute] = &[
 /// The former name of `server.address` on client spans. On server spans it named the caller.
 const NET_PEER_NAME: &str = "net.peer.name";
 
+/// The names of the service on the other side of a call.
+const PEER_SERVICE: [&str; 2] = ["service.peer.name", "peer.service"];
+
+/// Their successors. Each names one side of a call, on the spans of both sides.
+pub(crate) const SERVER_SERVICE: &str = "server.service.name";
+pub(crate) const CLIENT_SERVICE: &str = "client.service.name";
+
 /// Returns all names of an attribute, starting with the given one.
 pub(crate) fn names(name: &str) -> Vec<&str> {
     let all = find(name).map_or(&[][..], |attribute| attribute.names);
@@ -109,6 +116,17 @@ pub(crate) fn names_of_caller(name: &str) -> Vec<&str> {
         Some(Subject::Callee) => Vec::new(),
         Some(Subject::OtherSide) | None => names(name),
     }
+}
+
+/// Completes the names of an attribute for one side of a call. `side` is [`SERVER_SERVICE`] or [`CLIENT_SERVICE`].
+pub(crate) fn for_side<'a>(mut names: Vec<&'a str>, side: &'static str) -> Vec<&'a str> {
+    match names.first().copied() {
+        Some(name) if name == side => names.extend(PEER_SERVICE),
+        Some(SERVER_SERVICE | CLIENT_SERVICE) => names.clear(),
+        Some(name) if PEER_SERVICE.contains(&name) => names.push(side),
+        _ => {}
+    }
+    names
 }
 
 fn find(name: &str) -> Option<&'static Attribute> {

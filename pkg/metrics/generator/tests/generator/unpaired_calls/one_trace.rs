@@ -35,6 +35,21 @@ async fn call_with_one_side_counts() {
             &["web->cards virtual_node 1/0"],
         ),
         (
+            "the names of both sides on a client",
+            &["web client 1 client.service.name=web server.service.name=cards server.address=x.example"],
+            &["web->cards virtual_node 1/0"],
+        ),
+        (
+            "the names of both sides on a server",
+            &["web server 1 server.service.name=web client.service.name=app"],
+            &["app->web virtual_node 1/0"],
+        ),
+        (
+            "only its own name",
+            &["web client 1 client.service.name=app server.address=x.example"],
+            &["web->x.example virtual_node 1/0"],
+        ),
+        (
             "a peer that is a number",
             &["web client 1 peer.service=17 server.address=x.example"],
             &["web->x.example virtual_node 1/0"],

@@ -3,11 +3,13 @@
 
 use otlp::AnyValue;
 use registry::InvalidLabels;
-use tenant_config::{ServiceGraphsConfig, VirtualNodes};
+use tenant_config::{Compatibility, TenantConfig, VirtualNodes};
 
 use super::database_names::System;
 use super::targets::{RawTargets, TargetKeys};
-use crate::attributes::semantic_conventions::{names, names_of_caller};
+use crate::attributes::semantic_conventions::{
+    CLIENT_SERVICE, SERVER_SERVICE, for_side, names, names_of_caller,
+};
 use crate::attributes::{KeyIndex, KeySet, Values, WantedKeys};
 use crate::labels::LabelWriter;
 use crate::labels::lane_key_encoding::write_raw;
@@ -82,7 +84,10 @@ pub(crate) struct DatabaseParts<'a> {
 }
 
 impl Peers {
-    pub(crate) fn new(settings: &ServiceGraphsConfig, wanted: &mut WantedKeys) -> Self {
+    pub(crate) fn new(config: &TenantConfig, wanted: &mut WantedKeys) -> Self {
+        let settings = &config.processor.service_graphs;
+        // The series of `compatibility: tempo` must not change with the conventions.
+        let has_sides = config.compatibility != Compatibility::Tempo;
         let mut keys = KeySet::default();
         let mut want = |names: Vec<&str>| {
             let mut indexes = Vec::new();
@@ -94,16 +99,21 @@ impl Peers {
             }
             indexes
         };
-        let mut configured = |keys: &[String], names: fn(&str) -> Vec<&str>| {
-            want(keys.iter().flat_map(|key| names(key)).collect())
+        let mut configured = |keys: &[String], names: fn(&str) -> Vec<&str>, side| {
+            let all = keys.iter().flat_map(|key| match has_sides {
+                true => for_side(names(key), side),
+                false => names(key),
+            });
+            want(all.collect())
         };
-        let callees = configured(&settings.peer_attributes, names);
+        let callees = configured(&settings.peer_attributes, names, SERVER_SERVICE);
         let callers = if settings.effective_virtual_nodes() == VirtualNodes::All {
-            configured(&settings.peer_attributes, names_of_caller)
+            configured(&settings.peer_attributes, names_of_caller, CLIENT_SERVICE)
         } else {
             Vec::new()
         };
-        let databases = configured(&settings.database_name_attributes, names);
+        let databases = configured(&settings.database_name_attributes, names, SERVER_SERVICE);
+        let services = configured(&["peer.service".to_owned()], names, SERVER_SERVICE);
         let mut all = |name: &'static str| want(names(name));
         let has_queues = settings.enable_messaging_system_nodes || settings.count_unpaired_calls;
         let queues = has_queues.then(|| Queues {
@@ -126,7 +136,7 @@ impl Peers {
             databases,
             systems: all("db.system.name"),
             names_databases_by_peer: settings.name_databases_by_peer,
-            services: all("peer.service"),
+            services,
             addresses: all("server.address"),
             network_addresses: all("network.peer.address"),
             network_ports: all("network.peer.port"),

@@ -34,7 +34,8 @@ const SYSTEMS: [&str; 2] = ["db.system.name", "db.system"];
 const DATABASES: [&str; 2] = ["db.namespace", "db.name"];
 
 /// Attributes whose value can be the whole name of a node, besides the tenant's `peer_attributes`.
-const PEERS: [&str; 5] = [
+const PEERS: [&str; 6] = [
+    "server.service.name",
     "peer.service",
     "service.peer.name",
     "rpc.service",
