@@ -19,7 +19,7 @@ use serde_json::Value;
 use spanmill_integration::binaries::binary;
 use spanmill_integration::expected::Input;
 use spanmill_integration::traces::post;
-use spanmill_integration::{Exposition, Spanmill, eventually};
+use spanmill_integration::{Exposition, Spanmill};
 
 const CONFIG: &str = "
 multitenancy_enabled: true
@@ -40,7 +40,6 @@ const RECEIVED: &str = "spanmill_distributor_spans_received_total";
 const REJECTED: &str = "spanmill_distributor_spans_refused_total";
 const COUNTED: &str = "spanmill_generator_spans_counted_total";
 const DISCARDED: &str = "spanmill_generator_spans_discarded_total";
-const WAITING: &str = "spanmill_generator_processor_service_graphs_waiting_spans";
 
 /// Numbers of spans by component or processor, and outcome.
 type Counts = BTreeMap<(String, String), u64>;
@@ -78,12 +77,7 @@ async fn explanations_of_recorded_spans_match_counts_and_series() -> anyhow::Res
         tenants.push((tenant, file));
     }
     ensure!(tenants.len() > 40, "{} requests", tenants.len());
-    eventually("all edges to have ended", || async {
-        let waiting = spanmill.metrics().await?.sum(WAITING, &[]);
-        ensure!(waiting == 0.0, "{waiting} spans wait");
-        Ok(())
-    })
-    .await?;
+    spanmill.settled().await?;
     let metrics = spanmill.metrics().await?;
     for (tenant, file) in &tenants {
         let now = humantime::format_rfc3339(UNIX_EPOCH + now).to_string();

@@ -145,7 +145,7 @@ sanitized; the error is within 3.3 %",
             ),
             state_spans_omitted: registry.add(
                 "state_spans_omitted",
-                "Spans of service graphs that did not fit into a state, once for each state; after a crash, their calls may be missing or misplaced",
+                "Waiting spans that did not fit into a state, once for each state; after a crash, their calls and requests may be missing or misplaced",
             ),
             crash_spans: registry.add(
                 "crash_spans_possibly_lost",

@@ -16,10 +16,12 @@ use registry::{InvalidLabels, LaneKey, Update};
 use telemetry::Expected as _;
 
 use crate::Processors;
+use crate::attributes::id_padding::padded;
 use crate::attributes::{KeySet, Values};
 use crate::filter_watch::FilterResult;
 use crate::request_store::ClassifiedSpan;
 use crate::service_graphs::{HalfEdge, Outcome, ResourceSide, ServiceGraphs};
+use crate::span_fields::kind;
 use crate::span_filter::FilterMemo;
 use crate::span_ledger::{DiscardReason, Ledger};
 use crate::span_metrics::SpanMetrics;
@@ -52,6 +54,8 @@ pub struct ProcessedPush<'a, 'p> {
     span_sources: Vec<(&'a [u8], ResourceRange)>,
     /// The class of each update's span.
     classified: Vec<ClassifiedSpan>,
+    /// The internal spans that span metrics have filtered, with their traces. They can lie between nested requests.
+    filtered_steps: Vec<([u8; 16], (&'a [u8], ResourceRange))>,
     counter_updates: CounterUpdates<'a>,
     requests: RequestUpdates<'a>,
     target_info_updates: Vec<Update>,
@@ -168,6 +172,7 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
             span_updates: Vec::with_capacity(spans),
             span_sources: Vec::with_capacity(spans),
             classified: Vec::with_capacity(spans),
+            filtered_steps: Vec::new(),
             counter_updates: CounterUpdates::default(),
             requests: RequestUpdates::with_capacity(
                 processors.requests.as_ref().map_or(0, |_| spans),
@@ -437,6 +442,10 @@ impl<'a, 'p> ProcessedPush<'a, 'p> {
         let Some(update) = update else {
             let discarded = &mut self.ledger[ProcessorKind::SpanMetrics].discarded;
             discarded.add(DiscardReason::SpanMetricsFiltered, 1);
+            if matches!(span.kind, kind::INTERNAL | kind::UNSPECIFIED) {
+                self.filtered_steps
+                    .push((padded(span.trace_id), (span.message, current.range)));
+            }
             return Ok(());
         };
         let classified = span_metrics.classifier.classify(span, values, status);

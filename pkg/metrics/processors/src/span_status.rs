@@ -49,7 +49,7 @@ pub(crate) struct SpanStatus {
     /// and the tenant's rules: an error that is excused is a refusal, and a failure never is one.
     pub(crate) response: Response,
     /// Whether it has failed in a way that the service graph does not read, such as by a gRPC code.
-    pub(crate) is_grpc: bool,
+    pub(crate) is_hidden_from_edges: bool,
     is_failed: bool,
     is_http: bool,
     is_upgraded: bool,
@@ -157,7 +157,7 @@ impl StatusKeys {
         if status.is_upgraded {
             status.response = Response::Wait;
         }
-        status.is_grpc = status.is_failed && !status.is_failed_call();
+        status.is_hidden_from_edges = status.is_failed && !status.is_failed_call();
         status
     }
 

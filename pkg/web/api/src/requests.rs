@@ -37,7 +37,7 @@ pub struct SpanClass {
     /// See [`Response::is_failure`].
     pub is_failed: bool,
     /// Whether it has failed in a way that the service graph does not read, such as by a gRPC code.
-    pub is_grpc: bool,
+    pub is_hidden_from_edges: bool,
 }
 
 impl Response {

@@ -113,7 +113,10 @@ impl Shadow {
     pub(crate) fn result(&self, spans: u64, now_ms: i64) -> TrialResult {
         let survey = |aggregator: &Aggregator| {
             aggregator.expire_edges(now_ms);
-            aggregator.expire_requests(now_ms);
+            // A trial can be as short as the wait of its requests.
+            if let Some(rules) = aggregator.request_rules() {
+                aggregator.count_requests(&aggregator.requests.flush(rules), now_ms);
+            }
             aggregator.registry.survey(&[])
         };
         TrialResult {

@@ -90,14 +90,16 @@ impl Matcher<'_> {
 
     /// Returns the id of the ancestor that the span has to wait for, as do the next three.
     fn place_server(&mut self, position: u32, span: &SpanFacts) -> Option<u64> {
-        let mut failures = span.failures();
+        let (mut failures, mut is_http) = (span.failures(), span.has(flag::HTTP));
         self.climb(
             position,
             span,
             |matcher, outer_position, outer| match outer.role {
+                // A connection carries any number of calls.
+                Role::Server if outer.has(flag::WAITS) && !is_http => false,
                 // The result must be the same as if it had arrived before `outer` was merged.
                 Role::Server if outer.has(flag::MERGED) => {
-                    failures &= !outer.overruled();
+                    (failures, is_http) = (failures & !outer.overruled(), outer.has(flag::HTTP));
                     if outer.has(flag::ROUTE)
                         && let Some(node) = matcher.log.node(position)
                         && let Some(candidate) = &mut node.candidate
@@ -203,12 +205,16 @@ impl Matcher<'_> {
         let Some(outer) = self.log.node(outer_position) else {
             return;
         };
-        if inner.has(flag::COUNTED) && !outer.span.has(flag::COUNTED) {
+        // An excluded span excludes the request only if it names it.
+        let names_it = inner.has(flag::ROUTE) && !outer.span.has(flag::ROUTE);
+        let is_counted = inner.has(flag::COUNTED) && (counted_in.is_some() || names_it);
+        if is_counted && !outer.span.has(flag::COUNTED) {
             // The outer span is late.
+            outer.span.flags |= flag::COUNTED;
             (outer.counted_in, outer.span.weight) = (counted_in, inner.weight);
             left = outer.candidate.take();
         }
-        outer.span.flags |= failures | inner.flags & (flag::COUNTED | flag::FAILURE_COUNTED);
+        outer.span.flags |= failures | inner.flags & flag::FAILURE_COUNTED;
         if let (Some(own), Some(other)) = (&mut outer.candidate, &mut left)
             && is_better_name(other, own, &outer.span, self.purpose)
         {

@@ -12,7 +12,7 @@ pub(crate) mod flag {
     /// It has an HTTP status code.
     pub(crate) const HTTP: u32 = 1 << 1;
     /// The next four are parts of its `SpanClass`.
-    pub(crate) const GRPC: u32 = 1 << 2;
+    pub(crate) const HIDDEN_FROM_EDGES: u32 = 1 << 2;
     pub(crate) const REFUSAL: u32 = 1 << 3;
     pub(crate) const GATEWAY_ERROR: u32 = 1 << 4;
     pub(crate) const WAITS: u32 = 1 << 5;
@@ -177,11 +177,14 @@ impl SpanFacts {
             Role::Receive if self.has(flag::WAITS) && !self.has(flag::CALLED) => Response::Wait,
             _ => Response::Other,
         };
+        let is_failed = self.is_failed_request();
         SpanClass {
             is_request: self.role != Role::Internal,
             response,
-            is_failed: self.is_failed_request(),
-            is_grpc: self.has(flag::GRPC),
+            is_failed,
+            // Edges know nothing about the spans inside a server span, either.
+            is_hidden_from_edges: self.has(flag::HIDDEN_FROM_EDGES)
+                || is_failed && !self.has(flag::FAILED),
         }
     }
 }

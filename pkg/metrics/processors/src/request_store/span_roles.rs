@@ -130,7 +130,7 @@ impl SpanClassifier {
                 is_request,
                 response,
                 is_failed: status.is_failed_request(),
-                is_grpc: status.is_grpc,
+                is_hidden_from_edges: status.is_hidden_from_edges,
             },
             role,
             is_http: status.is_http(),
@@ -160,6 +160,18 @@ impl SpanClassifier {
 }
 
 impl ClassifiedSpan {
+    /// An internal span that only connects others.
+    pub(crate) const STEP: Self = Self {
+        class: SpanClass {
+            is_request: false,
+            response: Response::Other,
+            is_failed: false,
+            is_hidden_from_edges: false,
+        },
+        role: Role::Internal,
+        is_http: false,
+    };
+
     /// Returns what the store needs to know about the span, with the weight 1.
     #[inline]
     pub(crate) fn facts(self, span: &Span<'_>, service: u32) -> SpanFacts {
@@ -178,7 +190,7 @@ impl ClassifiedSpan {
             let (class, parent) = (self.class, Parent::declared_by(span));
             facts.set_if(flag::FAILED, class.is_failed);
             facts.set_if(flag::HTTP, self.is_http);
-            facts.set_if(flag::GRPC, class.is_grpc);
+            facts.set_if(flag::HIDDEN_FROM_EDGES, class.is_hidden_from_edges);
             facts.set_if(flag::REFUSAL, class.response == Response::Refusal);
             facts.set_if(
                 flag::GATEWAY_ERROR,

@@ -23,7 +23,7 @@ impl<'a> ProcessedPush<'a, '_> {
         (store, requests, arrival_ms): (&EdgeStore, &RequestStore, i64),
         count_edges: impl FnOnce(EdgeUpdates, &mut Ledger),
     ) {
-        // Requests come first, so that they get the last room under a limit.
+        // Requests come first, so that those which count at once get the last room under a limit.
         self.apply_requests((registry, tables), now_ms, (requests, arrival_ms));
         self.apply_span_metrics(registry, tables, now_ms);
         if let Some(edges) = self.match_half_edges(store, arrival_ms) {

@@ -12,7 +12,8 @@ use super::{CurrentResource, ProcessedPush, ResourceRange};
 use crate::Tables;
 use crate::attributes::Values;
 use crate::request_store::{
-    Decisions, ExplainedRequests, RequestSample, RequestStore, Role, SampledSpan, SpanFacts, flag,
+    ClassifiedSpan, Decisions, ExplainedRequests, RequestSample, RequestStore, Role, SampledSpan,
+    SpanFacts, flag,
 };
 use crate::span_fields::kind;
 use crate::span_filter::FilterMemo;
@@ -188,23 +189,38 @@ impl<'a> ProcessedPush<'a, '_> {
         let Some(span_metrics) = &self.processors.span_metrics else {
             return Vec::new();
         };
-        let is_sampled = sample.admit(self.span_updates.len(), config, now_ms);
-        let mut spans = Vec::new();
-        for (index, update) in self.span_updates.iter().enumerate() {
-            if is_sampled(update.trace_id)
-                && let Some((classified, (message, resource))) = self
-                    .classified
-                    .get(index)
-                    .zip(self.span_sources.get(index))
-                    .expected()
-                && let Some(span) = Span::parse(message).ok().expected()
-            {
+        let is_sampled = sample.admit(
+            self.span_updates.len() + self.filtered_steps.len(),
+            config,
+            now_ms,
+        );
+        let mut facts_of =
+            |classified: ClassifiedSpan, (message, resource): (&[u8], ResourceRange)| {
                 let values = Values {
                     resource: resource.of(&self.resource_values),
                     span: &[],
                 };
                 let service = span_metrics.classifier.service(values, &mut self.scratch);
-                spans.push((classified.facts(&span, service), update.key));
+                Some(classified.facts(&Span::parse(message).ok().expected()?, service))
+            };
+        let mut spans = Vec::new();
+        let counted = self
+            .span_updates
+            .iter()
+            .zip(&self.classified)
+            .zip(&self.span_sources);
+        for ((update, classified), source) in counted.filter(|((it, _), _)| is_sampled(it.trace_id))
+        {
+            spans.extend(facts_of(*classified, *source).map(|facts| (facts, update.key)));
+        }
+        for (_, source) in self
+            .filtered_steps
+            .iter()
+            .filter(|(trace_id, _)| is_sampled(*trace_id))
+        {
+            if let Some(mut facts) = facts_of(ClassifiedSpan::STEP, *source) {
+                facts.set_if(flag::EXCLUDED, true);
+                spans.push((facts, LaneKey::default()));
             }
         }
         match spans.is_empty() {

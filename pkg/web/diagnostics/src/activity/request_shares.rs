@@ -80,7 +80,7 @@ pub(super) struct Shares {
     pub(super) waits: f64,
     pub(super) has_error_status: bool,
     pub(super) is_served: bool,
-    pub(super) is_grpc: bool,
+    pub(super) is_hidden_from_edges: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -91,8 +91,10 @@ struct Row {
     sampled: Sampled,
     /// The spans of earlier periods, with less weight for older ones.
     earlier_spans: f32,
-    /// Whether a gRPC code has contradicted the status of one of them.
-    is_grpc: bool,
+    /// Without them, the first sampled span that differs would stand for its whole operation.
+    earlier_sampled: Sampled,
+    /// Whether one of them has failed in a way that edges do not count.
+    is_hidden_from_edges: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -110,8 +112,8 @@ struct Operation {
     /// Only versions up to 0.3.0 use these two fields of the saved format.
     service: u16,
     has_outer_spans: bool,
-    /// Whether one of its rows had [`Row::is_grpc`]. It is not saved.
-    is_grpc: bool,
+    /// Whether one of its rows had [`Row::is_hidden_from_edges`]. It is not saved.
+    is_hidden_from_edges: bool,
 }
 
 /// The weights of some spans, and of those that differ from what their labels suggest.
@@ -177,7 +179,8 @@ impl SpanTallies {
                     tally: Tally::default(),
                     sampled: Sampled::default(),
                     earlier_spans: 0.0,
-                    is_grpc: false,
+                    earlier_sampled: Sampled::default(),
+                    is_hidden_from_edges: false,
                 };
                 row.count(weight as f32, class);
                 rows.insert_unique(lane_key, row, |row| row.lane_key);
@@ -231,7 +234,8 @@ impl SpanTallies {
             row.earlier_spans *= decay;
             let has_spans = row.tally.spans > 0.0 || !row.sampled.is_empty();
             taken.extend((row.keys.is_valid && has_spans).then_some(*row));
-            row.sampled = Sampled::default();
+            row.earlier_sampled
+                .add(std::mem::take(&mut row.sampled), true);
             row.earlier_spans += std::mem::take(&mut row.tally).spans;
             // Other keys get their turn, as with ids in span names.
             !is_full && row.earlier_spans > FADED_SPANS
@@ -258,7 +262,7 @@ impl Row {
         }
         if class.is_failed != keys.is_error {
             tally.contrary += weight;
-            self.is_grpc |= class.is_grpc;
+            self.is_hidden_from_edges |= class.is_hidden_from_edges;
         }
         match class.response {
             Response::GatewayError if class.is_failed => tally.gateway_errors += weight,
@@ -361,7 +365,8 @@ impl Operations {
             tally,
             sampled,
             earlier_spans,
-            is_grpc,
+            earlier_sampled,
+            is_hidden_from_edges,
             ..
         } in rows
         {
@@ -376,10 +381,11 @@ impl Operations {
             operation.recent.add(tally, decay(operation.last_ms));
             if new.contains(&keys.operation) {
                 operation.recent.spans += earlier_spans;
+                operation.sampled.add(earlier_sampled.shortened(), false);
             }
             (operation.last_ms, operation.service) = (now_ms, keys.service);
             operation.untallied = 0.0;
-            operation.is_grpc |= is_grpc;
+            operation.is_hidden_from_edges |= is_hidden_from_edges;
         }
         let [kept_ms, kept_at_limit_ms] = KEPT_MS;
         let kept_ms = match self.by_key.len() < MAX_OPERATIONS {
@@ -456,7 +462,7 @@ impl Operations {
             waits: tally.share(tally.waits).into(),
             has_error_status: keys.is_error,
             is_served: keys.is_served,
-            is_grpc: operation.is_grpc,
+            is_hidden_from_edges: operation.is_hidden_from_edges,
         }
     }
 

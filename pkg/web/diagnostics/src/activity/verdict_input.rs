@@ -194,7 +194,7 @@ impl Reader<'_> {
             Some(outcomes) if shares.is_served && kind != Some("SPAN_KIND_CONSUMER") => {
                 let (share, is_read) = (
                     shares.requests as f32,
-                    self.use_http_status && !shares.is_grpc,
+                    self.use_http_status && !shares.is_hidden_from_edges,
                 );
                 outcomes.served += share * count;
                 let failed = count * shares.failed_requests as f32;

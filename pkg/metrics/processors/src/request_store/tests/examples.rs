@@ -126,6 +126,19 @@ fn late_span_adds_its_failure_and_no_request() {
 }
 
 #[test]
+fn excluded_inner_span_hides_no_late_outer_one() {
+    let mut generators = Generators::new();
+    let inner = TraceSpan {
+        is_excluded: true,
+        ..span(PLAIN, Parent::Span(0))
+    };
+    generators.push(&[span_of(1, 1, &inner, 0)]);
+    generators.wait(20);
+    generators.push(&[span_of(1, 0, &failed(span(ROUTE, Parent::None)), 0)]);
+    assert_eq!(generators.counts(), [1, 1]);
+}
+
+#[test]
 fn client_with_the_id_of_a_server_makes_no_job_of_the_servers_child() {
     let client = TraceSpan {
         service: "api",

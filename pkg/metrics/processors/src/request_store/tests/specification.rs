@@ -204,11 +204,19 @@ impl Trace<'_> {
 
     /// Returns the server spans around a server span, from the inside out.
     fn outer_servers(&self, span: usize) -> Vec<usize> {
-        let is_server = |it: &usize| matches!(self.0[*it].kind, Kind::Server { .. });
-        let outer = self.ancestors(span).filter(|it| !self.is_internal(*it));
+        let (mut outer, mut inner) = (Vec::new(), &self.0[span]);
+        for ancestor in self.ancestors(span).filter(|it| !self.is_internal(*it)) {
+            let next = &self.0[ancestor];
+            match (inner.kind, next.kind) {
+                // A connection carries any number of calls of other protocols.
+                (Kind::Server { is_http, .. }, Kind::Server { .. })
+                    if is_http || next.answer != Answer::Upgrade => {}
+                _ => break,
+            }
+            outer.push(ancestor);
+            inner = next;
+        }
         outer
-            .take_while(|it| is_server(&span) && is_server(it))
-            .collect()
     }
 
     /// Returns the consumer spans that a process span works for, from the inside out.

@@ -26,14 +26,24 @@ impl Sampled {
     }
 
     pub(super) fn add(&mut self, other: Self, is_new_period: bool) {
-        for (own, other) in self.0.iter_mut().zip(other.0) {
-            let kept = match is_new_period {
-                true => EARLIER_SPANS / own.spans.max(EARLIER_SPANS),
-                false => 1.0,
-            };
-            own.spans = own.spans * kept + other.spans;
-            own.requests = own.requests * kept + other.requests;
+        if is_new_period {
+            *self = self.shortened();
         }
+        for (own, other) in self.0.iter_mut().zip(other.0) {
+            own.spans += other.spans;
+            own.requests += other.requests;
+        }
+    }
+
+    /// Returns the same shares, with the weight of earlier periods.
+    pub(super) fn shortened(self) -> Self {
+        Self(self.0.map(|Count { spans, requests }| {
+            let kept = EARLIER_SPANS / spans.max(EARLIER_SPANS);
+            Count {
+                spans: spans * kept,
+                requests: requests * kept,
+            }
+        }))
     }
 
     pub(super) fn is_empty(self) -> bool {

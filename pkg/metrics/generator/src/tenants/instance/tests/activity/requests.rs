@@ -137,6 +137,54 @@ fn request_is_the_span_by_which_work_enters_a_service() {
 }
 
 #[test]
+fn filtered_span_between_nested_ones_makes_no_second_request() {
+    let mut config = TenantConfig::clone(&tenant().instance.config());
+    let exclude = serde_json::json!([{"exclude": {"match_type": "strict", "attributes": [{"key": "name", "value": "route"}]}}]);
+    config.processor.span_metrics.filter_policies = serde_json::from_value(exclude).unwrap();
+    let report = Tenant::with_config(ActivityMemory::new(1 << 20), config).play(60, |tenant| {
+        let shapes = [
+            ([3, 2], "page", SERVER, 0),
+            ([2, 1], "route", INTERNAL, 0),
+            ([1, 0], "GET", SERVER, 0),
+        ];
+        vec![push_of([("web", shapes.map(|it| tenant.span(it)).into())])]
+    });
+    assert!((service(&report, "web").requests.per_second - 1.0).abs() < 0.01);
+}
+
+#[test]
+fn one_nested_span_does_not_hide_its_operation() {
+    let mut tenant = tenant();
+    let send = |tenant: &Tenant, shapes: &[Shape]| {
+        vec![push_of([(
+            "web",
+            shapes.iter().map(|it| tenant.span(*it)).collect(),
+        )])]
+    };
+    tenant.play(30, |it| send(it, &[([1, 0], "GET /page", SERVER, 0)]));
+    tenant.play(1, |it| {
+        send(
+            it,
+            &[
+                ([2, 1], "GET /page", SERVER, 0),
+                ([1, 0], "GET /all", SERVER, 0),
+            ],
+        )
+    });
+    tenant.play(15, |_| Vec::new());
+    let endpoints = tenant
+        .instance
+        .activity(Some("web"))
+        .detail
+        .unwrap()
+        .endpoints;
+    assert!(
+        endpoints.iter().all(|it| it.is_request == Some(true)),
+        "{endpoints:?}"
+    );
+}
+
+#[test]
 fn nesting_and_wrong_flags_hide_no_failure_on_pages() {
     let (health, outer) = (
         ([9, 0], "GET /health", SERVER, 0),
