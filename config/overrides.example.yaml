@@ -30,6 +30,14 @@ overrides:
       remote_write_headers:
         X-Scope-OrgID: shop-production
       processor:
+        # Filters and weights of all processors, unless one has its own.
+        span_multiplier_key: sampling.rate
+        filter_policies:
+          - exclude:
+              match_type: regex
+              attributes:
+                - key: span.http.route
+                  value: ^/(health|ready)
         span_metrics:
           histogram_buckets: [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5]
           dimensions: [http.request.method, http.response.status_code]
@@ -40,17 +48,6 @@ overrides:
               join: /
           # Adds traces_target_info, with the attributes of each process as labels.
           enable_target_info: true
-          filter_policies:
-            - include:
-                match_type: strict
-                attributes:
-                  - key: kind
-                    value: SPAN_KIND_SERVER
-              exclude:
-                match_type: regex
-                attributes:
-                  - key: span.http.route
-                    value: ^/(health|ready)
 
   # Own destinations. Entries are Prometheus' remote_write entries. The list replaces
   # metrics_generator.storage.remote_write for this tenant.

@@ -111,8 +111,9 @@ impl FilterWatch {
                 return Some((kind, Vec::new()));
             }
             let (first_ms, last_ms, rules) = history.discards?;
+            let (list, _) = config.processor.filters(kind)?;
             (age(first_ms) >= grace && age(last_ms) < REPORT_PERIOD)
-                .then(|| (kind, rules.paths(kind)))
+                .then(|| (kind, rules.paths(&list)))
         };
         ProcessorKind::all().filter_map(result).collect()
     }
@@ -124,9 +125,8 @@ impl RuleSet {
         self.0 |= 1 << (policy * SIDES.len() + side as usize).min(LATER_RULES);
     }
 
-    /// Returns the paths of the rules below `metrics_generator.processor`.
-    fn paths(self, kind: ProcessorKind) -> Vec<String> {
-        let list = format!("{}.filter_policies", kind.name().replace('-', "_"));
+    /// Returns the paths of the rules, given that of their list.
+    fn paths(self, list: &str) -> Vec<String> {
         let bits = (0..=LATER_RULES).zip(SIDES.iter().cycle());
         bits.filter(|(bit, _)| self.0 >> bit & 1 == 1)
             .map(|(bit, side)| match bit {
@@ -153,12 +153,9 @@ impl State {
 }
 
 fn policies(config: &TenantConfig, kind: ProcessorKind) -> &[FilterPolicy] {
-    match kind {
-        _ if !config.processors.has_kind(kind) => &[],
-        ProcessorKind::SpanMetrics => &config.processor.span_metrics.filter_policies,
-        ProcessorKind::ServiceGraphs => &config.processor.service_graphs.filter_policies,
-        ProcessorKind::Requests => &config.processor.requests.filter_policies,
-        ProcessorKind::HostInfo | ProcessorKind::LocalBlocks => &[],
+    match config.processor.filters(kind) {
+        Some((_, policies)) if config.processors.has_kind(kind) => policies,
+        _ => &[],
     }
 }
 
@@ -302,6 +299,19 @@ mod tests {
         rules.add(500, Side::Exclude);
         let want =
             ["[41].exclude", "[42..]"].map(|it| format!("service_graphs.filter_policies{it}"));
-        assert_eq!(rules.paths(ProcessorKind::ServiceGraphs), want);
+        assert_eq!(rules.paths("service_graphs.filter_policies"), want);
+    }
+
+    #[test]
+    fn shared_filter_is_named_where_it_is_set() {
+        let mut config = TenantConfig::clone(&config_of(&[[None, None, Some(1)]]));
+        let processor = &mut config.processor;
+        processor.filter_policies = std::mem::take(&mut processor.span_metrics.filter_policies);
+        config.apply_presets(|path| path == ["processor", "filter_policies"]);
+        let (config, watch) = (Arc::new(config), FilterWatch::default());
+        watch.record(&config, &push(&config, &[1]), 0);
+        let rules = vec!["filter_policies[0].exclude".to_owned()];
+        let want = [(ProcessorKind::SpanMetrics, rules)];
+        assert_eq!(watch.discarding_all(&config, 60_000), want);
     }
 }

@@ -15,8 +15,8 @@ use model::TenantId;
 use parking_lot::Mutex;
 use serde_json::Value;
 use settings::{Problem, Problems};
-use tenant_config::TenantConfig;
 use tenant_config::overrides_document::to_public_json;
+use tenant_config::{TenantConfig, shared_settings};
 
 use crate::last_valid::LastValid;
 use crate::layer::{self, Layer, unknown_forwarders};
@@ -252,11 +252,19 @@ impl Overrides {
         unknown_forwarders(names, &self.0.rules.load().forwarders).collect()
     }
 
-    /// Returns whether the tenant's entry in the runtime file, or the operator's layer, sets a key.
+    /// Returns whether the tenant's entry in the runtime file, or the operator's layer, sets a key, or the shared key
+    /// that it would override.
     pub fn runtime_file_sets(&self, tenant: &TenantId, keys: &[&str]) -> bool {
         let snapshot = self.0.snapshot.load();
+        let sets_shared = |layer| match *keys {
+            [generator, block @ "processor", _, key] if shared_settings::KEYS.contains(&key) => {
+                sets(layer, &[generator, block, key])
+            }
+            _ => false,
+        };
         snapshot.layers.named(Some(tenant)).any(|(name, layer)| {
-            matches!(name, LayerName::Tenant | LayerName::Operator) && sets(layer, keys)
+            matches!(name, LayerName::Tenant | LayerName::Operator)
+                && (sets(layer, keys) || sets_shared(layer))
         })
     }
 }

@@ -9,7 +9,7 @@ use tenant_config::FailuresConfig;
 use tenant_config::layout::accepts_null;
 use tenant_config::remote_write::relabel::RelabelAction;
 
-use crate::key_paths::keys;
+use crate::key_paths::{SHARING_BLOCKS, keys};
 
 const GENERATOR: &str = "metrics_generator";
 
@@ -36,9 +36,8 @@ pub(crate) fn warnings(layer: &Node) -> Vec<Problem> {
 /// Removes the incomplete items from a document in the overrides layout, and returns the reasons.
 pub(crate) fn remove(document: &mut Node) -> Vec<Problem> {
     let mut removals = Removals(Vec::new());
-    for processor in ["span_metrics", "service_graphs"] {
-        let path = format!("{GENERATOR}.processor.{processor}");
-        let block = document.get_path_mut(&keys(&path));
+    for path in SHARING_BLOCKS {
+        let block = document.get_path_mut(&keys(path));
         for (key, list) in block.into_iter().flat_map(Node::entries_mut) {
             let path = format!("{path}.{key}");
             match key {

@@ -2,6 +2,17 @@
 
 use serde_json::Value;
 
+/// The block with the settings of all processors.
+pub(crate) const PROCESSOR: &str = "metrics_generator.processor";
+
+/// The blocks that can have filters and weights.
+pub(crate) const SHARING_BLOCKS: [&str; 4] = [
+    PROCESSOR,
+    "metrics_generator.processor.span_metrics",
+    "metrics_generator.processor.service_graphs",
+    "metrics_generator.processor.requests",
+];
+
 /// Splits a dotted path into its keys, none of which may contain a dot.
 pub fn keys(path: &str) -> Vec<&str> {
     path.split('.').collect()

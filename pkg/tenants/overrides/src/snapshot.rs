@@ -4,6 +4,7 @@ pub(crate) mod explanation;
 mod inherited_headers;
 mod rejected_settings;
 pub(crate) mod setting_warnings;
+mod shared_settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

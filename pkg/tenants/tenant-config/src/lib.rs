@@ -21,6 +21,7 @@ pub mod remote_write;
 pub mod requests;
 pub mod service_graphs;
 mod shared_list;
+pub mod shared_settings;
 pub mod span_metrics;
 pub mod validate_tenant;
 

@@ -72,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    /// The user-configurable overrides of Tempo 2.10, their equivalents for `requests`, and rules for failures.
+    /// The user-configurable overrides of Tempo 2.10, their equivalents for `requests` and for all processors, and rules for failures.
     const SETTABLE: &[&str] = &[
         "cost_attribution.dimensions",
         "forwarders",
@@ -89,6 +89,9 @@ mod tests {
         "metrics_generator.trace_id_label_name",
         "metrics_generator.failures.exclude",
         "metrics_generator.failures.include",
+        "metrics_generator.processor.enable_tracestate_span_multiplier",
+        "metrics_generator.processor.filter_policies",
+        "metrics_generator.processor.span_multiplier_key",
         "metrics_generator.processor.host_info.host_identifiers",
         "metrics_generator.processor.host_info.metric_name",
         "metrics_generator.processor.requests.dimension_mappings",

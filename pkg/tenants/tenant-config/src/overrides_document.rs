@@ -18,7 +18,8 @@ use crate::marks::{empty_inherits, tenants_may_set};
 use crate::query_metrics::QueryMetricConfig;
 use crate::requests::RequestsConfig;
 use crate::service_graphs::ServiceGraphsConfig;
-use crate::span_metrics::SpanMetricsConfig;
+use crate::shared_settings::Fallback;
+use crate::span_metrics::{FilterPolicy, SpanMetricsConfig};
 use crate::{TenantConfig, ignored_tempo_keys, shared_list};
 
 /// The default of `query_metrics_delay` if the slack is not set. The default slack would delay alerts
@@ -68,6 +69,18 @@ pub struct OverridesDocument {
 #[serde(default)]
 #[schemars(rename = "ProcessorBlock")]
 pub struct ProcessorDocument {
+    /// Filters of span metrics, service graphs and requests, unless the processor has its own `filter_policies`. A
+    /// span must pass all of them. Default: all spans.
+    #[schemars(transform = tenants_may_set)]
+    pub filter_policies: Vec<FilterPolicy>,
+    /// Attribute with the sampling rate for span metrics, service graphs and requests, unless the processor names its
+    /// own. Its value is the share of spans that were kept, such as 0.05, or N for "1 of N", such as 20. Default: none.
+    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    pub span_multiplier_key: String,
+    /// Whether span metrics, service graphs and requests scale their counts by the sampling probability in
+    /// `tracestate`, unless the processor sets this itself. Default: false.
+    #[schemars(transform = tenants_may_set)]
+    pub enable_tracestate_span_multiplier: bool,
     /// Settings of span metrics.
     pub span_metrics: SpanMetricsConfig,
     /// Settings of service graphs.
@@ -89,6 +102,9 @@ pub struct ProcessorDocument {
     #[schemars(with = "settings::duration::Text")]
     #[schemars(transform = empty_inherits)]
     pub query_metrics_delay: Duration,
+    /// The keys of processors that have the value of another key. [`TenantConfig::apply_presets`] fills it in.
+    #[serde(skip)]
+    pub fallbacks: Vec<Fallback>,
 }
 
 impl TenantConfig {
@@ -96,6 +112,7 @@ impl TenantConfig {
     /// path below `metrics_generator`.
     pub fn apply_presets(&mut self, is_set: impl Fn(&[&str]) -> bool) {
         let processor = &mut self.processor;
+        processor.apply_shared(&|keys| is_set(&[&["processor"], keys].concat()));
         let span_metrics = &mut processor.span_metrics;
         span_metrics.apply_preset(|key| is_set(&["processor", "span_metrics", key]));
         if self.compatibility == Compatibility::Tempo {
@@ -113,6 +130,9 @@ impl TenantConfig {
 impl Default for ProcessorDocument {
     fn default() -> Self {
         Self {
+            filter_policies: Vec::new(),
+            span_multiplier_key: String::new(),
+            enable_tracestate_span_multiplier: false,
             span_metrics: SpanMetricsConfig::default(),
             service_graphs: ServiceGraphsConfig::default(),
             host_info: HostInfoConfig::default(),
@@ -120,6 +140,7 @@ impl Default for ProcessorDocument {
             local_blocks: LocalBlocksConfig::default(),
             queries: Arc::default(),
             query_metrics_delay: QUERY_METRICS_DELAY,
+            fallbacks: Vec::new(),
         }
     }
 }

@@ -16,7 +16,7 @@ pub const FAILED: &str = "traces_requests_failed_total";
 /// The histogram of durations.
 pub const DURATION: &str = "traces_requests_duration_seconds";
 
-/// Settings of the processor `requests`. It inherits nothing from `span_metrics`.
+/// Settings of the processor `requests`. Without weights, it takes those of `span_metrics`, and nothing else.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RequestsConfig {
@@ -39,13 +39,16 @@ pub struct RequestsConfig {
     /// buckets are kept, and 0 sends none. Default: one for each classic bucket, and one for a native histogram.
     pub max_exemplars_per_series: Option<usize>,
     /// Attribute with the sampling rate. Its value is the share of spans that were kept, such as
-    /// 0.05, or N for "1 of N", such as 20. Empty means no such attribute.
+    /// 0.05, or N for "1 of N", such as 20. Default: `processor.span_multiplier_key`, or else that of span metrics
+    /// unless this block enables the `tracestate`.
     #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub span_multiplier_key: String,
-    /// Whether counts are scaled by the sampling probability in `tracestate`. Default: false.
+    /// Whether counts are scaled by the sampling probability in `tracestate`. Default:
+    /// `processor.enable_tracestate_span_multiplier`, or else as in span metrics unless this block names an attribute.
     #[schemars(transform = tenants_may_set)]
     pub enable_tracestate_span_multiplier: bool,
-    /// Filters for the requests that are counted. A request must pass all of them. Default: all requests.
+    /// Filters for the requests that are counted. A request must pass all of them. Default:
+    /// `processor.filter_policies`.
     #[schemars(transform = tenants_may_set)]
     pub filter_policies: Vec<FilterPolicy>,
 }

@@ -96,14 +96,14 @@ pub struct ServiceGraphsConfig {
     /// callee. Empty discards the span as unpaired. Default: `unknown`; empty with `compatibility:
     /// tempo`.
     pub unknown_server_name: String,
-    /// Attribute with the sampling rate, as in span metrics; empty for none.
+    /// Attribute with the sampling rate, as in span metrics. Default: `processor.span_multiplier_key`.
     #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub span_multiplier_key: String,
     /// Whether counts are scaled by the sampling probability in `tracestate`: its threshold
-    /// `ot=th:`, or else the older exponent `ot=p:`. Default: false.
+    /// `ot=th:`, or else the older exponent `ot=p:`. Default: `processor.enable_tracestate_span_multiplier`.
     #[schemars(transform = tenants_may_set)]
     pub enable_tracestate_span_multiplier: bool,
-    /// Filters for the spans that are counted. Default: all spans.
+    /// Filters for the spans that are counted. Default: `processor.filter_policies`.
     #[schemars(transform = tenants_may_set)]
     pub filter_policies: Vec<FilterPolicy>,
     /// Whether a duration of 0 s is recorded for a side that is not instrumented, as Tempo does.

@@ -90,14 +90,14 @@ pub struct SpanMetricsConfig {
     #[schemars(transform = tenants_may_set)]
     pub enable_instance_label: bool,
     /// Attribute with the sampling rate. Its value is the share of spans that were kept, such as
-    /// 0.05, or N for "1 of N", such as 20. Empty means no such attribute.
+    /// 0.05, or N for "1 of N", such as 20. Default: `processor.span_multiplier_key`.
     #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub span_multiplier_key: String,
     /// Whether counts are scaled by the sampling probability in `tracestate`: its threshold
-    /// `ot=th:`, or else the older exponent `ot=p:`. Default: false.
+    /// `ot=th:`, or else the older exponent `ot=p:`. Default: `processor.enable_tracestate_span_multiplier`.
     #[schemars(transform = tenants_may_set)]
     pub enable_tracestate_span_multiplier: bool,
-    /// Filters for the spans that are counted. A span must pass all of them. Default: all spans.
+    /// Filters for the spans that are counted. A span must pass all of them. Default: `processor.filter_policies`.
     #[schemars(transform = tenants_may_set)]
     pub filter_policies: Vec<FilterPolicy>,
 }

@@ -2,7 +2,7 @@
 //!
 //! Problems have paths in the overrides layout, without the tenant.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::environments;
@@ -14,6 +14,7 @@ use crate::metric_names::metric_name_problem;
 use crate::query_metrics::{MAX_QUERY_METRICS, QueryMetricConfig};
 use crate::remote_write::relabel::{RelabelAction, RelabelConfig, is_label_name};
 use crate::remote_write::{headers, validate_list};
+use crate::shared_settings::{BLOCKS, FILTERS};
 use crate::span_metrics::{
     DimensionMapping, FilterPolicy, MatchType, PolicyAttribute, PolicyMatch, SpanMetricsConfig,
 };
@@ -64,11 +65,20 @@ pub fn validate_tenant(config: &TenantConfig) -> Vec<Problem> {
     let graphs = &config.processor.service_graphs;
     problems.buckets(path, &graphs.histogram_buckets);
     problems.names(&format!("{path}.dimensions"), &graphs.dimensions);
-    problems.filters(path, &graphs.filter_policies);
     problems.relabelling(&format!("{path}.relabel_configs"), &graphs.relabel_configs);
     problems.positive(&format!("{path}.wait"), graphs.wait);
     if graphs.max_items == 0 {
         problems.add(format!("{path}.max_items"), "must be above 0");
+    }
+
+    // Several processors can have the same list, which is checked once.
+    let own = BLOCKS
+        .iter()
+        .filter_map(|(kind, _)| config.processor.filters(*kind));
+    let mut lists = BTreeMap::from_iter(own);
+    lists.insert(FILTERS.to_owned(), &config.processor.filter_policies);
+    for (path, policies) in lists {
+        problems.filters(&format!("metrics_generator.processor.{path}"), policies);
     }
 
     let path = "metrics_generator.processor.host_info";
@@ -255,7 +265,6 @@ impl Found {
             &format!("{path}.target_info_relabel_configs"),
             &config.target_info_relabel_configs,
         );
-        self.filters(path, &config.filter_policies);
 
         let mut labels = BTreeSet::from(FIXED_SPAN_LABELS);
         for (key, label) in [
@@ -400,7 +409,7 @@ impl Found {
 
     fn filters(&mut self, path: &str, policies: &[FilterPolicy]) {
         for (index, policy) in policies.iter().enumerate() {
-            let path = format!("{path}.filter_policies[{index}]");
+            let path = format!("{path}[{index}]");
             let sides = [
                 ("include", &policy.include),
                 ("include_any", &policy.include_any),

@@ -151,6 +151,9 @@ pub struct EffectiveSetting {
     /// Whether the value is from an earlier version of its layer, because the current one is rejected.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub last_valid: bool,
+    /// The dotted path of the setting whose value a processor's filters or weights have taken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows: Option<String>,
 }
 
 /// A number of series or label sets, and its limit.

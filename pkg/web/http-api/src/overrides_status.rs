@@ -223,6 +223,12 @@ fn line(setting: &ExplainedSetting) -> String {
     let mut text = format!("{}: {value}  # {}", setting.path, setting.layer);
     text.extend(setting.plan.iter().map(|plan| format!(" {plan}")));
     text.extend(setting.place.iter().map(|place| format!(", {place}")));
+    text.extend(
+        setting
+            .follows
+            .iter()
+            .map(|path| format!(", follows {path}")),
+    );
     text.extend(setting.last_valid.then_some(", last valid version"));
     text + "\n"
 }

@@ -106,6 +106,7 @@ fn effective_setting(setting: ExplainedSetting) -> EffectiveSetting {
         written: setting.written.map(|written| written.to_string()),
         plan: setting.plan,
         last_valid: setting.last_valid,
+        follows: setting.follows,
     }
 }
 

@@ -82,11 +82,11 @@ pub fn explain(reason: &str) -> Option<Reason> {
         "duplicate" => ("The same request had been counted before", ""),
         "span_metrics_filtered" => (
             "A filter policy of span metrics excludes the span",
-            "See processor.span_metrics.filter_policies.",
+            "See processor.span_metrics.filter_policies, which defaults to processor.filter_policies.",
         ),
         "service_graphs_filtered" => (
             "A filter policy of service graphs excludes the span or its counterpart",
-            "See processor.service_graphs.filter_policies.",
+            "See processor.service_graphs.filter_policies, which defaults to processor.filter_policies.",
         ),
         "invalid_utf8" => (
             "An attribute that should become a label is not text",
@@ -94,7 +94,7 @@ pub fn explain(reason: &str) -> Option<Reason> {
         ),
         "requests_filtered" => (
             "A filter policy of requests excludes the span",
-            "See processor.requests.filter_policies.",
+            "See processor.requests.filter_policies, which defaults to processor.filter_policies.",
         ),
         "no_request" => ("Work does not enter the service by this span", ""),
         "kind_not_applicable" => (

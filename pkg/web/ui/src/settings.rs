@@ -72,6 +72,7 @@ fn table(frame: &Frame, settings: &[&EffectiveSetting]) -> Markup {
                 td { code { (setting.written.as_ref().unwrap_or(&setting.value)) } }
                 td {
                     (source(frame, setting))
+                    @if let Some(path) = &setting.follows { br; "Follows " code { (path) } }
                     @if let Some(place) = setting.place.as_ref().filter(|_| !frame.is_customer()) { br; code.dim { (place) } }
                 }
             } } }

@@ -162,6 +162,10 @@ const VARIED: &[(&str, &str)] = &[
 const WITHOUT_EFFECT: &[&str] = &[
     // Generators only see its result in `processors`.
     "allowed_processors",
+    // Generators only see their results in the blocks of the processors.
+    "processor.enable_tracestate_span_multiplier",
+    "processor.filter_policies",
+    "processor.span_multiplier_key",
     // It decides which spans arrive.
     "ingestion_time_range_slack",
     // They decide which requests have failed.

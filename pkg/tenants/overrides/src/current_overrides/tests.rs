@@ -11,6 +11,7 @@ mod operator;
 mod plans;
 mod reload;
 mod restart;
+mod shared_settings;
 mod warnings;
 
 fn tenant(id: &str) -> TenantId {

@@ -1,6 +1,7 @@
 //! Rules about settings that name attributes: scopes as in filters, patterns, and lists in one text.
 
 use super::{Linter, REQUESTS, SERVICE_GRAPHS, SPAN_METRICS, Setting};
+use crate::key_paths::PROCESSOR;
 
 /// The lists of span metrics whose attributes become labels.
 const DIMENSIONS: [&str; 4] = [
@@ -11,7 +12,8 @@ const DIMENSIONS: [&str; 4] = [
 ];
 
 /// The other settings with one attribute or a list of them, by their block.
-const OTHERS: [(&str, &[&str]); 5] = [
+const OTHERS: [(&str, &[&str]); 6] = [
+    (PROCESSOR, &["span_multiplier_key"]),
     (
         SPAN_METRICS,
         &[

@@ -9,7 +9,8 @@ use tenant_config::FailuresConfig;
 use tenant_config::span_metrics::{MatchType, PolicyAttribute, PolicyValue};
 
 use super::attribute_names::{UNSCOPED, meant_attribute};
-use super::{Linter, REQUESTS, SERVICE_GRAPHS, SPAN_METRICS, Setting};
+use super::{Linter, Setting};
+use crate::key_paths::SHARING_BLOCKS;
 
 /// The values of `kind`, in the order of their numbers in OTLP.
 pub(super) const KINDS: [&str; 6] = [
@@ -50,14 +51,15 @@ type Expected = HashMap<String, PolicyValue>;
 
 impl Linter<'_> {
     pub(super) fn filters(&mut self) {
-        for processor in [SPAN_METRICS, SERVICE_GRAPHS, REQUESTS] {
+        for processor in SHARING_BLOCKS {
             let Some(policies) = self.get(processor).and_then(|it| it.get("filter_policies"))
             else {
                 continue;
             };
-            let dimensions: Vec<String> = self
-                .effective(&format!("{processor}.dimensions"))
-                .unwrap_or_default();
+            let blocks = SHARING_BLOCKS.iter().filter(|it| it.starts_with(processor));
+            let dimensions = blocks
+                .filter_map(|block| self.effective::<Vec<String>>(&format!("{block}.dimensions")));
+            let dimensions = Vec::from_iter(dimensions.flatten());
             // A span must meet the `include` of all policies.
             let mut included = Expected::new();
             for policy in policies.items() {

@@ -2,12 +2,14 @@
 
 use serde_json::Value;
 use settings::Node;
+use tenant_config::shared_settings::FILTERS;
 use url::Url;
 
-use super::{Linter, PROCESSORS, REMOTE_WRITE, Setting, built_in, keys, last_key};
+use super::{Linter, PROCESSORS, REMOTE_WRITE, Setting, built_in, keys, last_key, strongest_value};
+use crate::key_paths::PROCESSOR;
 
 /// The settings whose loss stops a tenant's data, or lifts a restriction.
-pub(super) const GUARDED: [&str; 30] = [
+pub(super) const GUARDED: [&str; 31] = [
     PROCESSORS,
     REMOTE_WRITE,
     "forwarders",
@@ -18,6 +20,7 @@ pub(super) const GUARDED: [&str; 30] = [
     "metrics_generator.native_histogram_max_bucket_number",
     "metrics_generator.registry.max_label_name_length",
     "metrics_generator.registry.max_label_value_length",
+    "metrics_generator.processor.filter_policies",
     "metrics_generator.processor.span_metrics.filter_policies",
     "metrics_generator.processor.span_metrics.relabel_configs",
     "metrics_generator.processor.span_metrics.target_info_relabel_configs",
@@ -91,6 +94,11 @@ impl Linter<'_> {
             let mut layers = self.below.iter().rev();
             let plan = layers.find_map(|layer| layer.plan.as_deref())?;
             return (!plan.is_empty()).then(|| (format!("plan {plan}"), r#""""#.to_owned()));
+        }
+        // This null is how a processor returns to the filters of all processors.
+        let shared = format!("{PROCESSOR}.{FILTERS}");
+        if last_key(null) == FILTERS && strongest_value(self.layers(), &shared).is_some() {
+            return None;
         }
         let is_removed = |path: &&str| {
             let rest = path.strip_prefix(null);

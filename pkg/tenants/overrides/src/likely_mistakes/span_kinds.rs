@@ -1,9 +1,11 @@
 //! Rules about all policies of a filter together: the kinds of spans that can pass them.
 
+use api::processors::ProcessorKind;
 use tenant_config::span_metrics::{FilterPolicy, MatchType, PolicyAttribute, PolicyMatch};
 
 use super::filters::{KINDS, simple_regex};
-use super::{Linter, REQUESTS, SERVICE_GRAPHS, SPAN_METRICS};
+use super::{Linter, SERVICE_GRAPHS, strongest_value};
+use crate::key_paths::{PROCESSOR, SHARING_BLOCKS};
 
 /// A set with one bit for each of [`KINDS`].
 type Kinds = u8;
@@ -14,7 +16,7 @@ const PRODUCER_AND_CONSUMER: Kinds = 0b11_0000;
 
 impl Linter<'_> {
     pub(super) fn span_kinds(&mut self) {
-        for processor in [SPAN_METRICS, SERVICE_GRAPHS, REQUESTS] {
+        for processor in SHARING_BLOCKS {
             let list = self.get(processor).and_then(|it| it.get("filter_policies"));
             // A warning about a single condition names the cause better.
             let Some(list) = list.filter(|list| !self.has_warned(list)) else {
@@ -29,12 +31,22 @@ impl Linter<'_> {
                 let message = "discards the spans of every kind; a span must match each include, \
                                and no exclude";
                 self.warn(&list, message);
-            } else if processor == SERVICE_GRAPHS && !has_pairs {
+            } else if !has_pairs && self.filters_the_graph(processor) {
                 let message = "discards all client or all server spans, but an edge between two \
                                services needs both; filter by kind only below span_metrics";
                 self.warn(&list, message);
             }
         }
+    }
+
+    /// Returns whether the filters of a block apply to the service graph.
+    fn filters_the_graph(&self, block: &str) -> bool {
+        let own = format!("{SERVICE_GRAPHS}.filter_policies");
+        // Any tenant of a shared layer may switch the graph on.
+        let may_be_on =
+            || self.layer.is_shared || self.processors().has_kind(ProcessorKind::ServiceGraphs);
+        block == SERVICE_GRAPHS
+            || block == PROCESSOR && strongest_value(self.layers(), &own).is_none() && may_be_on()
     }
 }
 

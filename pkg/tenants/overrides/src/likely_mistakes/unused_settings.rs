@@ -4,6 +4,7 @@ use api::processors::{Processor, ProcessorKind, Processors};
 use serde_json::Value;
 use settings::{Node, duration};
 use tenant_config::registry::{HistogramMode, LimiterType};
+use tenant_config::shared_settings::WEIGHTS;
 
 use super::{Linter, PROCESSORS, SPAN_METRICS, Setting, built_in, last_key, strongest_value};
 
@@ -105,14 +106,19 @@ impl Linter<'_> {
         }
     }
 
-    fn processors_that_are_off(&mut self) {
+    /// Returns the processors that the layers switch on.
+    pub(super) fn processors(&self) -> Processors {
         // The processors that a tenant sets itself are added to the others.
         let [on, own] = [false, true].map(|is_own| {
             let layers = self.layers().filter(|it| it.is_by_tenant() == is_own);
             let list = strongest_value(layers, PROCESSORS).map(settings::decode::<Processors>);
             list.and_then(Result::ok).unwrap_or_default()
         });
-        let on = on.union(own);
+        on.union(own)
+    }
+
+    fn processors_that_are_off(&mut self) {
+        let on = self.processors();
         // A tenant without any processor is switched off on purpose, and keeps its settings for later.
         if on.is_empty() {
             return;
@@ -120,9 +126,14 @@ impl Linter<'_> {
         for processor in ProcessorKind::all() {
             let name = processor.name();
             let path = format!("metrics_generator.processor.{}", name.replace('-', "_"));
+            // Requests can take the weights of span metrics, even while those are off.
+            let lends_weights = path == SPAN_METRICS && on.has_kind(ProcessorKind::Requests);
+            let is_unused = |(key, setting): &(&str, Setting<'_>)| {
+                !(lends_weights && WEIGHTS.contains(key)) && self.is_changed(setting)
+            };
             if let Some(block) = self.get(&path)
                 && !on.has_kind(processor)
-                && self.is_changed(&block)
+                && block.entries().iter().any(is_unused)
             {
                 let message = format!("has no effect until {PROCESSORS} has {name}");
                 self.warn(&block, message);

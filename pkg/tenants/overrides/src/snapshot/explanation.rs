@@ -6,7 +6,7 @@ use serde_json::Value;
 use settings::{Entry, Problems};
 use tenant_config::overrides_document::{OverridesDocument, preset_key, to_public_json};
 
-use crate::key_paths::visit_leaves;
+use crate::key_paths::{self, PROCESSOR, visit_leaves};
 use crate::layer_stack::{LayerName, deciding_entry};
 use crate::snapshot::Snapshot;
 
@@ -32,16 +32,31 @@ pub struct ExplainedSetting {
     /// Whether the value is from an earlier version of its layer, because the current one is rejected.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub last_valid: bool,
+    /// Dotted path of the key whose value a processor's filters or weights have taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follows: Option<String>,
 }
 
 impl Snapshot {
     /// Returns each setting of a tenant with its layer, in the order of the layout.
     pub(crate) fn explain(&self, tenant: &TenantId) -> Result<Vec<ExplainedSetting>, Problems> {
-        let document = self.document(Some(tenant))?;
+        let merged = self.merged_document(Some(tenant))?;
+        let (document, processor) = (
+            to_public_json(&merged)?,
+            &merged.metrics_generator.processor,
+        );
         let built_in = to_public_json(&OverridesDocument::default())?;
         let mut found = Vec::new();
         visit_leaves(&document, &mut Vec::new(), &mut |keys, value| {
-            let mut source = self.source(tenant, keys);
+            let follows = match keys {
+                [_, "processor", block, key] => processor.followed_key(block, key),
+                _ => None,
+            };
+            let follows = follows.map(|path| format!("{PROCESSOR}.{path}"));
+            let mut source = match &follows {
+                Some(path) => self.source(tenant, &key_paths::keys(path)),
+                None => self.source(tenant, keys),
+            };
             let set = source.filter(|(_, entry)| !entry.value().is_null());
             // A value that no layer sets can only differ from the default through a preset.
             if set.is_none() && value_at(&built_in, keys) != Some(value) {
@@ -66,6 +81,7 @@ impl Snapshot {
                 written: written.filter(|written| written != value),
                 plan: plan.filter(|_| layer == LayerName::Plan).map(str::to_owned),
                 last_valid,
+                follows,
             });
         });
         Ok(found)

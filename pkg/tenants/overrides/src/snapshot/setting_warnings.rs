@@ -17,7 +17,7 @@ use crate::layer::{ALL_TENANTS, Layer, path_in_process_block};
 use crate::layer_stack::tenant_map::TenantMap;
 use crate::layer_stack::{LayerName, NamedLayer, deciding_entry};
 use crate::likely_mistakes;
-use crate::snapshot::{Snapshot, inherited_headers, merged};
+use crate::snapshot::{Snapshot, inherited_headers, merged, shared_settings};
 
 /// The released name of this module in logs and their filters.
 const LOG_TARGET: &str = "spanmill_overrides::setting_warnings";
@@ -315,7 +315,9 @@ impl<'a> Subject<'a> {
             })?;
             Some(self.warning(layer, Problem::new(path, message)))
         });
-        located.collect()
+        let shared = shared_settings::warnings(&self.layers, config).into_iter();
+        let shared = shared.map(|(layer, problem)| self.warning(layer, problem));
+        located.chain(shared).collect()
     }
 
     /// Returns the warnings about the rules of the destinations in some layers, so that shared rules are not

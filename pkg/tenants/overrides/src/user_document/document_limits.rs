@@ -13,6 +13,7 @@ use tenant_config::FailuresConfig;
 use tenant_config::metric_names::metric_name_problem;
 
 use crate::duplicate_dimension_labels::duplicate_labels;
+use crate::key_paths::SHARING_BLOCKS;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -89,9 +90,8 @@ fn policy_matches(document: &Value) -> Vec<(String, &Value)> {
         (items.enumerate()).map(move |(index, item)| (format!("{path}[{index}]"), item))
     };
     let mut found = Vec::new();
-    for processor in ["span_metrics", "service_graphs", "requests"] {
-        let path = format!("metrics_generator.processor.{processor}.filter_policies");
-        for (path, policy) in items(path) {
+    for block in SHARING_BLOCKS {
+        for (path, policy) in items(format!("{block}.filter_policies")) {
             for side in ["include", "include_any", "exclude"] {
                 found.extend(policy.get(side).map(|it| (format!("{path}.{side}"), it)));
             }

@@ -129,8 +129,11 @@ impl DiagnosisInput {
         }
     }
 
+    /// Returns the setting at a path, or the one that it follows, because that is the one to change.
     fn setting(&self, path: &str) -> Option<EffectiveSetting> {
-        let setting = self.settings.iter().find(|setting| setting.path == path)?;
+        let find = |path: &str| self.settings.iter().find(|setting| setting.path == path);
+        let setting = find(path)?;
+        let setting = setting.follows.as_deref().and_then(find).unwrap_or(setting);
         Some(EffectiveSetting {
             place: setting.place.clone().filter(|_| self.shows_places),
             ..setting.clone()

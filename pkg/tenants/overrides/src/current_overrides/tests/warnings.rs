@@ -12,7 +12,7 @@ const THEIRS: &str = "{metrics_generator: {remote_write: [{url: 'https://theirs'
 
 impl Harness {
     /// Returns the line and the path of each warning.
-    fn warned(&self, id: Option<&str>) -> Vec<String> {
+    pub(super) fn warned(&self, id: Option<&str>) -> Vec<String> {
         let warnings = self.reloader.overrides.warnings(id.map(tenant).as_ref());
         let short = |warning: &SettingWarning| {
             let line = warning.place.as_ref().and_then(|it| it.rsplit(':').nth(1));
