@@ -105,6 +105,14 @@ pub fn validate_tenant(config: &TenantConfig) -> Vec<Problem> {
     problems.0
 }
 
+/// Returns the settings of the registry that get in the way of a label that the tenant has switched on. The two may come
+/// from different layers, so merged settings need this check again.
+pub fn label_conflicts(config: &TenantConfig) -> Vec<Problem> {
+    let mut problems = Found(Vec::new());
+    problems.environment_label(config);
+    problems.0
+}
+
 /// Warns about query metrics without recent spans. Checked on the merged settings, because the queries
 /// and the processor may come from different layers.
 pub fn query_metrics_warning(config: &TenantConfig) -> Option<String> {
@@ -237,7 +245,7 @@ impl Found {
             if is_conflict && config.separate_environments {
                 self.add(
                     "metrics_generator.separate_environments",
-                    format!("cannot add the label `{label}`; an operator must {advice}"),
+                    format!("needs the label `{label}` for itself; an operator must {advice}"),
                 );
             }
         }

@@ -20,6 +20,7 @@ use overrides::{
 };
 use serde_json::Value;
 use settings::Problems;
+use tenant_config::validate_tenant::label_conflicts;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -349,6 +350,7 @@ impl UserOverrides {
         let document = new.as_ref();
         if let Some(document) = document {
             self.check_forwarders(document)?;
+            self.check_labels(tenant, document)?;
         }
         let changes = UserDocument::changes(old.as_ref(), document);
         if self.0.rejects_conflicts && !with_conflicts {
@@ -418,6 +420,22 @@ impl UserOverrides {
     fn check_forwarders(&self, new: &UserDocument) -> Result<(), UserOverridesError> {
         let mut problems = Problems::new();
         problems.extend(self.0.overrides.unknown_forwarders(&new.forwarders()));
+        problems.or(()).map_err(UserOverridesError::Invalid)
+    }
+
+    /// Rejects settings that would take a label of the operator. A conflict that exists already blocks no other change.
+    fn check_labels(
+        &self,
+        tenant: &TenantId,
+        new: &UserDocument,
+    ) -> Result<(), UserOverridesError> {
+        let overrides = &self.0.overrides;
+        let layer = new.layer().map_err(UserOverridesError::Invalid)?;
+        let after = overrides.with_own_layer(tenant, Some(Arc::new(layer)));
+        let known = label_conflicts(&overrides.for_tenant(tenant));
+        let found = label_conflicts(after.for_tenant(tenant)).into_iter();
+        let mut problems = Problems::new();
+        problems.extend(found.filter(|problem| known.iter().all(|it| it.path != problem.path)));
         problems.or(()).map_err(UserOverridesError::Invalid)
     }
 

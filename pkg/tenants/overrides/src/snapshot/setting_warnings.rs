@@ -10,7 +10,7 @@ use std::sync::Arc;
 use model::TenantId;
 use settings::{Problem, Problems};
 use tenant_config::TenantConfig;
-use tenant_config::validate_tenant::{query_metrics_warning, staleness_warning};
+use tenant_config::validate_tenant::{label_conflicts, query_metrics_warning, staleness_warning};
 
 use crate::key_paths::{keys, visit_leaves};
 use crate::layer::{ALL_TENANTS, Layer, path_in_process_block};
@@ -317,7 +317,24 @@ impl<'a> Subject<'a> {
         });
         let shared = shared_settings::warnings(&self.layers, config).into_iter();
         let shared = shared.map(|(layer, problem)| self.warning(layer, problem));
-        located.chain(shared).collect()
+        let labels = label_conflicts(config).into_iter();
+        let labels = labels.filter_map(|problem| self.label_conflict(problem));
+        located.chain(shared).chain(labels).collect()
+    }
+
+    /// Locates a conflict about a label in the strongest layer that has its switch or settings of the registry.
+    fn label_conflict(&self, Problem { path, message, .. }: Problem) -> Option<SettingWarning> {
+        const REGISTRY: &str = "metrics_generator.registry";
+        self.layers.iter().rev().find_map(|&layer| {
+            let has = |path: &str| layer.1.entry(&keys(path)).is_some();
+            let problem = match has(&path) {
+                true => Problem::new(&path, &message),
+                false => {
+                    has(REGISTRY).then(|| Problem::new(REGISTRY, format!("{path} {message}")))?
+                }
+            };
+            Some(self.warning(layer, problem))
+        })
     }
 
     /// Returns the warnings about the rules of the destinations in some layers, so that shared rules are not

@@ -136,6 +136,24 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn tenant_cannot_take_a_label_of_its_operator() {
+    let host = Host::new(
+        "overrides:
+  '*': {metrics_generator: {registry: {external_labels: {environment: eu}}}}
+  known: {metrics_generator: {separate_environments: true}}
+  free: {metrics_generator: {registry: {external_labels: null}}}",
+    );
+    let process = host.start(json!({"enabled": true})).await;
+    let switch = || json!({"metrics_generator": {"separate_environments": true}});
+    let rejected = process.patch("a", switch(), None).await.unwrap_err();
+    let advice = "rename or remove registry.external_labels.environment";
+    assert!(rejected.to_string().contains(advice), "{rejected}");
+    process.patch("free", switch(), None).await.unwrap();
+    process.patch("known", interval(30), None).await.unwrap();
+    process.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn user_overrides_have_the_highest_priority() {
     let host = Host::new(
         "overrides:

@@ -111,3 +111,17 @@ fn stored_settings_of_the_tenant_star_get_a_warning_until_they_are_removed() {
     harness.store("*", &json!({}));
     assert_eq!(harness.warned(None), [""; 0]);
 }
+
+#[test]
+fn label_that_two_layers_claim_gets_a_warning_in_the_stronger_one() {
+    let label = "{metrics_generator: {registry: {external_labels: {environment: eu}}}}";
+    let switch = "{metrics_generator: {separate_environments: true}}";
+    for (everyone, own, want) in [
+        (label, switch, "1 overrides.a.separate_environments"),
+        (switch, label, "1 overrides.a.registry"),
+        (switch, switch, ""),
+    ] {
+        let harness = Harness::new("{}", &format!("overrides: {{'*': {everyone}, a: {own}}}"));
+        assert_eq!(harness.warned(None).join(", "), want);
+    }
+}
