@@ -17,6 +17,7 @@ use registry::{
     Registry, Schema, Snapshot, SnapshotHeader, TableId, Update,
 };
 
+mod eviction;
 mod services;
 
 const INTERVAL_MS: i64 = 15_000;

@@ -16,7 +16,7 @@ use crate::sample_writer::{Reader, SampleWriter};
 use crate::schema::{Column, MetricKind, Part, Schema, cells_at};
 use crate::slots::{Slot, SlotHead, SlotMut, SlotState};
 use crate::table::{END_SOON_MS, Table};
-use crate::tables::Tables;
+use crate::tables::{Tables, rank_environments};
 use crate::unscraped::{Entry, Queues};
 use crate::walk::Walk;
 
@@ -114,6 +114,7 @@ impl<'a> Collection<'a> {
         for index in retired {
             run.collect_table(tables, index);
         }
+        rank_environments(tables, &live, self.now_ms);
         run.select_evictions(&mut tables.lock());
         for index in live {
             run.evicted.extend(replaced::find(tables, index));
@@ -344,7 +345,7 @@ impl<S: SampleSink> Run<'_, S> {
     }
 }
 
-fn is_short_lived(head: &SlotHead) -> bool {
+pub(crate) fn is_short_lived(head: &SlotHead) -> bool {
     head.updated_ms.saturating_sub(head.started_ms) <= SHORT_LIFE_MS
 }
 

@@ -2,6 +2,8 @@
 //! shares for its services.
 
 mod deferral;
+mod environments;
+mod eviction;
 mod label_limiter;
 mod reserve;
 mod shares;
@@ -10,6 +12,7 @@ mod totals;
 use model::LabelSetBuf;
 use tenant_config::{LimiterType, TenantConfig};
 
+pub(crate) use self::environments::{EnvironmentUse, MainEnvironments};
 use self::label_limiter::LabelLimiter;
 pub use self::label_limiter::{LABEL_OVERFLOW, LabelStats};
 pub(crate) use self::reserve::{Claim, Class, Reserve};
@@ -87,6 +90,7 @@ pub(crate) struct Limiter {
     added: Counts,
     shares: Shares,
     totals: Totals,
+    pub(crate) environments: MainEnvironments,
     /// While there are overflow series, the ended series whose last values are still in scrapes.
     pub(crate) lingering: Counts,
     /// Whether label sets are being moved from one table to another. Then the shares of services do
@@ -186,30 +190,12 @@ impl Limiter {
         self.totals.refer(charge.total, false, -1);
     }
 
-    /// Returns whether a total is known, or would fit outside the reserve together with all known ones.
+    /// Returns whether a total is known, or would fit outside the reserve together with all known ones. That of a
+    /// minor environment must also leave the label sets of the main ones their room.
     pub(crate) fn can_book(&self, total: Total) -> bool {
         let booked = self.totals.booked_with(total);
-        booked.is_none_or(|booked| self.reserve.leaves_room_for(booked))
-    }
-
-    /// Keeps the room for the total of a label set that is evicted, if there is any.
-    pub(crate) fn hold_total(&mut self, charge: Charge, updated_ms: i64) {
-        if let Some(total) = charge.total.filter(|total| self.can_book(*total)) {
-            self.totals.hold(total, updated_ms);
-        }
-    }
-
-    /// Ends [`hold_total`](Self::hold_total) for the label sets without a span since `idle_since_ms`.
-    pub(crate) fn release_idle_totals(&mut self, idle_since_ms: i64, now_ms: i64) {
-        self.totals.release_idle(idle_since_ms, now_ms);
-    }
-
-    /// Returns whether evicting a label set frees more than its total would then take.
-    pub(crate) fn gains_by_evicting(&self, charge: Charge) -> bool {
-        charge.total.is_none_or(|total| {
-            self.limits.max_active_series != 0 && total.series < charge.series
-                || !self.totals.has_one_reference(total)
-        })
+        let protected = self.environments.protected_from(total.environment);
+        booked.is_none_or(|booked| self.reserve.leaves_room_for(booked.plus(protected)))
     }
 
     /// Removes a label set that is moved to another table. It will be admitted there, and must not

@@ -134,7 +134,7 @@ impl Registry {
         identity.unwrap_or_default().external_labels
     }
 
-    /// Sets the limits. If the series exceed them, the next collection ends the least used ones.
+    /// Sets the limits. If the series exceed them, the next collection evicts some.
     pub fn set_limits(&self, limits: Limits) {
         self.tables.lock().set_limits(limits);
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use model::LabelSetBuf;
 use telemetry::Expected;
 
+pub(crate) use self::eviction::rank_environments;
 use crate::limits::{Counts, Limiter, Limits, RegistryStats};
 use crate::schema::Schema;
 use crate::slots::Identity;
@@ -148,6 +149,7 @@ impl Tables {
             shared.entities += of_table.entities;
         }
         self.limiter.resize_reserve(shared);
+        self.rank_environments_now();
         self.limiter.rearranging(|limiter| {
             let tables = self.list.iter_mut();
             let mut evicted: Vec<_> = tables.map(|it| (it.evict_overflow(limiter), it)).collect();

@@ -98,10 +98,10 @@ pub struct TenantConfig {
     #[schemars(transform = tenants_may_set, transform = empty_inherits)]
     pub ingestion_time_range_slack: Duration,
     /// Maximum number of active series, unless `limiter_type` is `entity`; 0 means no limit. If the
-    /// tenant has more, its least used label sets end at the next collection. Default: 0.
+    /// tenant has more, the least used label sets of its largest services end at the next collection. Default: 0.
     pub max_active_series: u64,
     /// Maximum number of active label sets if `limiter_type` is `entity`; 0 means no limit. If the
-    /// tenant has more, the least used ones end at the next collection. Default: 0.
+    /// tenant has more, the least used ones of its largest services end at the next collection. Default: 0.
     pub max_active_entities: u64,
     /// Whether the limit applies to series or label sets. Default: series.
     #[schemars(transform = empty_inherits)]

@@ -430,7 +430,10 @@ impl UserOverrides {
         new: &UserDocument,
     ) -> Result<(), UserOverridesError> {
         let overrides = &self.0.overrides;
-        let layer = new.layer().map_err(UserOverridesError::Invalid)?;
+        let layer = new.layer();
+        // In a stopped job, a valid expression has a problem, too.
+        scheduler::checkpoint()?;
+        let layer = layer.map_err(UserOverridesError::Invalid)?;
         let after = overrides.with_own_layer(tenant, Some(Arc::new(layer)));
         let known = label_conflicts(&overrides.for_tenant(tenant));
         let found = label_conflicts(after.for_tenant(tenant)).into_iter();

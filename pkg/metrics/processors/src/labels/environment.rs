@@ -32,7 +32,7 @@ impl Environment {
     /// Keeps the label in the overflow series of services. Otherwise an environment would seem silent at the limit.
     pub(crate) fn keep_in(self, schema: Schema, limits: LabelLimits) -> Schema {
         match self.label() {
-            Some(label) => schema.keeping_kind(limits.name(label)),
+            Some(label) => schema.keeping_environment(limits.name(label)),
             None => schema,
         }
     }

@@ -9,13 +9,13 @@ impl Limiter {
         self.reserve.has_borrowed()
             || self.reserve.deferred().entities > 0
             || self.lingering != Counts::default()
+            // Label sets stay in the reserve until overflow series need it.
+            || self.fits(self.own) && !self.fits(self.own.plus(self.reserve.size()))
     }
 
     /// Returns whether scrapes lack the room for all active series and `more`, because of such a swap.
     pub(crate) fn crowds_scrapes(&self, more: Counts) -> bool {
-        !self.is_moving
-            && self.is_swapping()
-            && self.excess(self.active().plus(self.lingering).plus(more)) != Counts::default()
+        !self.is_moving && self.is_swapping() && !self.fits_with(self.lingering.plus(more))
     }
 
     /// Returns whether scrapes can show a deferred slot.
@@ -23,8 +23,7 @@ impl Limiter {
         let shown = self.active().minus(self.reserve.deferred());
         let wanted = shown.plus(self.lingering).plus(Counts::one(series));
         // Below the smallest limit, waiting would never make room.
-        self.excess(wanted) == Counts::default()
-            || self.lingering == Counts::default() && !self.is_exceeded()
+        self.fits(wanted) || self.lingering == Counts::default() && !self.is_exceeded()
     }
 
     /// Returns the deferred series beyond the limit. Neither destinations nor scrapers have them.
@@ -34,6 +33,10 @@ impl Limiter {
             series: excess.series.min(deferred.series),
             entities: excess.entities.min(deferred.entities),
         }
+    }
+
+    pub(super) fn fits(&self, counts: Counts) -> bool {
+        self.excess(counts) == Counts::default()
     }
 
     fn excess(&self, counts: Counts) -> Counts {

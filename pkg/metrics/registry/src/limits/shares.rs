@@ -30,13 +30,16 @@ struct Service {
 impl Shares {
     /// Returns what the service has that would be charged for a label set.
     pub(super) fn charged(&self, services: ServiceKeys) -> Counts {
-        let key = match services {
-            [None, _] => return Counts::default(),
-            [Some(key), None] => key,
-            [Some(client), Some(server)] => self.larger_first([client, server])[0],
-        };
-        let service = self.get(key);
+        let key = self.charged_service(services);
+        let service = key.map(|key| self.get(key)).unwrap_or_default();
         service.all.minus(service.of_peers)
+    }
+
+    pub(super) fn charged_service(&self, services: ServiceKeys) -> Option<u64> {
+        match services {
+            [Some(client), Some(server)] => Some(self.larger_first([client, server])[0]),
+            [service, _] => service,
+        }
     }
 
     /// Adds or subtracts a label set with `change`.

@@ -11,6 +11,8 @@ pub(crate) struct Total {
     pub(crate) key: u64,
     /// The number of its series, without optional histograms.
     pub(crate) series: u64,
+    /// The key of its environment, if the table separates them.
+    pub(crate) environment: Option<u64>,
 }
 
 /// The totals that active label sets and overflow slots belong to.
@@ -32,6 +34,10 @@ struct References {
 }
 
 impl Totals {
+    pub(super) fn booked(&self) -> Counts {
+        self.booked
+    }
+
     /// Returns what would be booked with a further total; `None` if that has its room already.
     pub(super) fn booked_with(&self, total: Total) -> Option<Counts> {
         let is_new = !self.references.contains_key(&total.key);

@@ -14,6 +14,8 @@ pub(crate) struct OverflowRule {
     pub(crate) services: Vec<String>,
     /// The labels with few values that are kept together with the names of services.
     pub(crate) kinds: Vec<String>,
+    /// The one of `kinds` that names the environment.
+    pub(crate) environment: Option<String>,
     /// The label that all overflow series keep.
     status: Option<StatusLabel>,
     /// The name of the counter of failures.
@@ -52,6 +54,14 @@ impl Schema {
     pub fn keeping_kind(mut self, label: &str) -> Self {
         self.overflow.kinds.push(label.to_owned());
         self
+    }
+
+    /// Keeps the label of environments like a kind. It may have many values, because the totals of quiet environments
+    /// cannot evict the label sets of busy ones.
+    #[must_use]
+    pub fn keeping_environment(mut self, label: &str) -> Self {
+        self.overflow.environment = Some(label.to_owned());
+        self.keeping_kind(label)
     }
 
     /// Keeps a label in all overflow series. Those with the value `failure` have priority. A value
@@ -95,6 +105,12 @@ impl Schema {
         [keys.next(), keys.next()]
     }
 
+    /// Returns the key of a label set's environment, if the table separates them. All spans without one count as one.
+    pub(crate) fn environment(&self, labels: LabelSet<'_>) -> Option<u64> {
+        let name = self.overflow.environment.as_ref()?;
+        Some(hash_labels(labels.get(name).unwrap_or("").as_bytes()))
+    }
+
     /// Returns what an ordinary label set takes of the limits.
     pub(crate) fn charge(&self, labels: LabelSet<'_>) -> Charge {
         Charge {
@@ -125,7 +141,11 @@ impl Schema {
         let series = self.series - self.optional_series();
         // A table and its successor can differ in size, and a key must stand for one size.
         let key = hash_pairs(kept.chain([("__name__", metric.name.as_str())])) ^ series;
-        Some(Total { key, series })
+        Some(Total {
+            key,
+            series,
+            environment: self.environment(labels),
+        })
     }
 
     /// Returns the number of series of a label set that overflow series can do without. A histogram

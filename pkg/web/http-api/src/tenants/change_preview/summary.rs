@@ -74,7 +74,7 @@ pub(super) fn ending_at_limit(
         false => "take the reserve for overflow series, and end when these need the room",
     };
     Some(format!(
-        "About {} series {when}; more if one service has most of the series. The least used ones end, and their spans then count in overflow series.",
+        "About {} series {when}; fewer if the tenant is close to its limit, and more if one service has most of the series. The least used ones of the largest services end, and their spans then count in overflow series.",
         exact(estimate.ending_at_limit)
     ))
 }
