@@ -97,6 +97,8 @@ impl<'a> Collection<'a> {
             tables
                 .limiter
                 .release_idle_totals(self.idle_since_ms, self.now_ms);
+            let recent = self.idle_since_ms..=self.now_ms;
+            tables.replaced.retain(|_, at_ms| recent.contains(at_ms));
             tables.age_rejected(self.now_ms, self.now_ms.saturating_sub(self.idle_since_ms));
             (0..tables.list.len()).partition(|index| tables.get(*index).is_some_and(Table::is_live))
         };
@@ -117,7 +119,8 @@ impl<'a> Collection<'a> {
         rank_environments(tables, &live, self.now_ms);
         run.select_evictions(&mut tables.lock());
         for index in live {
-            run.evicted.extend(replaced::find(tables, index));
+            run.evicted
+                .extend(replaced::find(tables, index, self.now_ms));
             run.collect_table(tables, index);
         }
         let mut tables = tables.lock();

@@ -253,7 +253,7 @@ impl Schema {
         }
     }
 
-    /// Ends a label set early if a newer one with the same values of `labels` has replaced it. Label sets without the
+    /// Ends a label set early if another one with the same values of `labels` has replaced it. Label sets without the
     /// first of these labels are exempt.
     #[must_use]
     pub fn describing_processes(self, labels: &'static [&'static str]) -> Self {

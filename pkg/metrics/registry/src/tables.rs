@@ -3,6 +3,7 @@
 mod eviction;
 mod replacement;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::LabelSetBuf;
@@ -39,6 +40,8 @@ pub(crate) struct Tables {
     pub(crate) holds_increments: bool,
     /// The time of the last collection, or 0.
     pub(crate) collected_ms: i64,
+    /// The fingerprints of the info series that another one has replaced lately, each with the time of that collection.
+    pub(crate) replaced: BTreeMap<u64, i64>,
     /// The time of the last rotation of rejected label sets.
     rotated_ms: i64,
 }

@@ -1,4 +1,4 @@
-//! A series of an info metric ends when a newer one of the same process has replaced it.
+//! A series of an info metric ends when another one of the same process has replaced it.
 
 use proptest::test_runner::RngSeed;
 
@@ -66,6 +66,30 @@ proptest! {
         for (a, b, end) in [("a", "a", replaced), ("a", "b", idle), ("", "", idle)] {
             prop_assert_eq!(ends([(a, &old), (b, &new)], uses_helper), [vec![end], vec![]]);
         }
+    }
+
+    #[test]
+    fn forall_rollbacks_the_withdrawn_series_ends_early(
+        first in 1..20_i64,
+        seconds in 0..15_i64,
+        keeps_running: bool,
+        uses_helper: bool,
+    ) {
+        let new = |second| (first..=first + seconds).contains(&second);
+        let old = |second| keeps_running || !new(second);
+        let replaced = first + seconds + 20 + 2 * seconds;
+        prop_assert_eq!(ends([("a", &old), ("a", &new)], uses_helper), [vec![], vec![replaced]]);
+    }
+
+    #[test]
+    fn forall_quiet_series_beside_an_older_one_it_ends_at_most_once(
+        pause in 21..60_i64,
+        start in 0..30_i64,
+        uses_helper: bool,
+    ) {
+        let quiet = |second: i64| second >= start && (second - start) % pause == 0;
+        let ended = ends([("a", &|_| true), ("a", &quiet)], uses_helper);
+        prop_assert_eq!(ended, [vec![], vec![start + 20]]);
     }
 
     #[test]
