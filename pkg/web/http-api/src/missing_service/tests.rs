@@ -149,6 +149,28 @@ fn finding_has_example_and_setting_and_only_operators_see_file_positions() {
 }
 
 #[test]
+fn finding_names_the_shared_filter_that_a_processor_follows() {
+    let mut found = found(
+        [
+            processor("span-metrics", 0, 0),
+            processor("service-graphs", 0, 0),
+        ],
+        &[discards("span-metrics", "span_metrics_filtered", 10)],
+    );
+    let shared = EffectiveSetting {
+        path: "metrics_generator.processor.filter_policies".to_owned(),
+        ..EffectiveSetting::default()
+    };
+    let own = EffectiveSetting {
+        path: "metrics_generator.processor.span_metrics.filter_policies".to_owned(),
+        follows: Some(shared.path.clone()),
+        ..EffectiveSetting::default()
+    };
+    found.settings = vec![shared.clone(), own];
+    assert_eq!(found.diagnose().findings[0].settings, [shared]);
+}
+
+#[test]
 fn suggests_similar_names_only_for_an_unknown_service_without_spans() {
     let mut found = found(
         [
