@@ -175,3 +175,37 @@ fn forall_floods_of_environments_production_keeps_its_label_sets() {
         }
     }
 }
+
+/// forall limits whose reserve the label sets have taken, and all further traffic: no scrape and no query has more than
+/// the limit while overflow series win the reserve back.
+#[test]
+fn forall_histories_the_cap_holds_while_label_sets_are_in_the_reserve() {
+    for seed in 0..24 {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let mut tenant = Tenant::new(Limits::default(), schemas(classic(3)));
+        let (mut sent, mut limit) = (0.0, u64::MAX);
+        for step in 0..12 {
+            for _ in 0..if step == 0 { 60 } else { 8 } {
+                let [service, peer, name] =
+                    [8 + step, 8 + step, 3].map(|of| random.random_range(0..of).to_string());
+                let fails = random.random_bool(0.2);
+                tenant.span(&service, &name, if fails { "error" } else { "unset" });
+                tenant.call(&peer, &service, &name, fails);
+                tenant.apply(2, &[("job", &service), ("pod", &name)], &[1.0]);
+                sent += 1.0;
+            }
+            assert!(tenant.scraped().0 <= limit, "seed {seed}, step {step}");
+            tenant.collect();
+            if step == 0 {
+                limit = tenant.registry.active().series + random.random_range(0..40);
+                tenant.limits = series_limit(limit);
+                tenant.registry.set_limits(tenant.limits);
+            } else if random.random_bool(0.2) {
+                tenant.restart();
+            }
+        }
+        assert!(tenant.destination.peak() <= limit, "seed {seed}");
+        let counted = ["calls", "requests"].map(|name| tenant.destination.increase(name, &[]));
+        assert_eq!(counted, [sent; 2], "seed {seed}");
+    }
+}
