@@ -35,7 +35,7 @@ pub use self::report::{
     Requests, ServiceActivity, ServiceDetail, SpanMetricNames, TraceActivity,
 };
 
-use self::environments::{Environments, is_in};
+use self::environments::{Environments, is_call_of, is_in};
 use self::hours::Hours;
 pub use self::namespaces::Namespaces;
 use self::registry_reader::{read_report, tables, traced_requests};
@@ -399,21 +399,28 @@ impl Recorded {
                 let detector = &mut environment.detector;
                 verdict_input::read(detector, source, is_own, operations, judged, now_ms);
             }
-            let is_own = |labels: LabelSet<'_>| !is_mixed && environments.is_rest(labels);
+            let callers = environments.services_only_in(&self.detector);
+            let is_own = |labels: LabelSet<'_>| {
+                !is_mixed && (environments.is_rest(labels) || is_call_of(&callers, labels))
+            };
             let rest = &mut self.detector;
             verdict_input::read(rest, source, is_own, operations, judged, now_ms);
             let seconds = now_ms.abs_diff(judged.at_ms()) as f32 / 1e3;
             let late_spans = tallies.take_late_spans() as f32;
             // Before the rule runs, because spans between the reading and the copy are not judged.
             *judged = source.registry.baseline(&tables(source), now_ms);
-            for detector in environments.detectors().chain([rest]) {
+            let wait_seconds = source.config.processor.service_graphs.wait.as_secs_f32();
+            let mut detectors = environments.detectors(rest);
+            for (_, detector) in &mut detectors {
                 detector.note_late_spans(late_spans, seconds);
-                detector.judge(source.config.processor.service_graphs.wait.as_secs_f32());
+                detector.judge(wait_seconds);
             }
+            Detector::locate_problems(&mut detectors, wait_seconds);
         }
         if self.lacks_records {
-            let detectors = self.environments.detectors().chain([&mut self.detector]);
-            detectors.for_each(Detector::forget_silence);
+            for (_, detector) in self.environments.detectors(&mut self.detector) {
+                detector.forget_silence();
+            }
         }
     }
 

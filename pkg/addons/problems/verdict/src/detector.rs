@@ -1,6 +1,7 @@
 //! The state behind a tenant's verdict: the history of each source, and the problems of the last hour.
 
 mod encoding;
+mod environments;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -237,24 +238,37 @@ impl Detector {
         tracks.sum()
     }
 
-    /// Runs the rule on one scale, and keeps its findings.
-    fn judge_on(&mut self, scale: Scale, lag_seconds: f32) -> Judgement {
+    /// Applies a function to the input of the rule on one scale.
+    fn with_input<T>(
+        &self,
+        scale: Scale,
+        lag_seconds: f32,
+        read: impl FnOnce(&Input<'_>) -> T,
+    ) -> T {
         let [late_rate, usual_late_rate] = self.late_rates;
-        let minute_intervals = self.short.timeline.windows(lag_seconds).now.end;
         let level = match scale {
-            Scale::Short => &mut self.short,
-            Scale::Long => &mut self.long,
+            Scale::Short => &self.short,
+            Scale::Long => &self.long,
         };
-        let mut judgement = rule::judge(&Input {
+        read(&Input {
             tracks: &self.tracks,
             timeline: &level.timeline,
             windows: &level.timeline.windows(lag_seconds),
-            minute_intervals,
+            minute_intervals: self.short.timeline.windows(lag_seconds).now.end,
             known: &level.findings,
             weight: self.weight,
             late_rate: (late_rate - usual_late_rate) * self.weight,
             now_ms: self.until_ms,
-        });
+        })
+    }
+
+    /// Runs the rule on one scale, and keeps its findings.
+    fn judge_on(&mut self, scale: Scale, lag_seconds: f32) -> Judgement {
+        let mut judgement = self.with_input(scale, lag_seconds, rule::judge);
+        let level = match scale {
+            Scale::Short => &mut self.short,
+            Scale::Long => &mut self.long,
+        };
         level.findings = std::mem::take(&mut judgement.findings);
         level.findings.truncate(2 * MAX_PROBLEMS);
         level.judged_ms = self.until_ms;
@@ -381,6 +395,7 @@ impl Detector {
                 let mut problem = found.problem.clone();
                 if let Some(former) = former.get(&incident) {
                     problem.since_ms = former.since_ms;
+                    problem.environment.clone_from(&former.environment);
                     // Another name would be another alert.
                     let is_named = self.until_ms.saturating_sub(former.since_ms) >= NAMED_MS;
                     if !found.is_notice && (is_named || former.is_at(&problem.service)) {

@@ -2,12 +2,13 @@
 //!
 //! [`signal`] tests each endpoint and call against its usual values. [`blame`] follows failures and delays
 //! down the [`graph`] to the service whose own calls do not explain them. [`impact`] follows them up again, to tell
-//! problems from notices. [`silence`] finds what has stopped.
+//! problems from notices. [`silence`] finds what has stopped. [`location`] finds the environment of an origin.
 
 mod blame;
 mod evidence;
 mod graph;
 mod impact;
+pub(crate) mod location;
 mod signal;
 mod silence;
 

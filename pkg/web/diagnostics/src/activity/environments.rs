@@ -2,10 +2,10 @@
 //! tenant's own detector judges the rest: series without the label, and environments beyond the limit.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::environments::LABEL;
-use api::problems::{Problem, State, Verdict};
+use api::problems::{Problem, ProblemKind, State, Verdict};
 use encoding::{FieldError, Fields, put_bytes};
 use model::LabelSet;
 use registry::{Baseline, LABEL_OVERFLOW};
@@ -39,6 +39,14 @@ pub(super) struct Environment {
 /// Returns whether a label set is in an environment. `None` stands for all.
 pub(super) fn is_in(environment: Option<&str>, labels: LabelSet<'_>) -> bool {
     environment.is_none() || labels.get(LABEL) == environment
+}
+
+/// Returns whether a label set is that of calls from one of some services to another service.
+pub(super) fn is_call_of(callers: &BTreeSet<String>, labels: LabelSet<'_>) -> bool {
+    !callers.is_empty()
+        && labels.get("client").is_some_and(|it| callers.contains(it))
+        && labels.get("server").is_some()
+        && labels.get("connection_type").is_none()
 }
 
 impl Environments {
@@ -114,25 +122,48 @@ impl Environments {
                 .is_none_or(|name| !self.by_name.contains_key(name))
     }
 
-    pub(super) fn detectors(&mut self) -> impl Iterator<Item = &mut Detector> {
-        self.by_name.values_mut().map(|it| &mut it.detector)
+    /// Returns the services that only the `rest` has. Their calls have the environment of the server, but the rest
+    /// needs them too: otherwise a shared gateway would be blamed for each failure behind it.
+    pub(super) fn services_only_in(&self, rest: &Detector) -> BTreeSet<String> {
+        if self.by_name.is_empty() {
+            return BTreeSet::new();
+        }
+        let mut services = BTreeSet::from_iter(rest.services().map(str::to_owned));
+        for service in self.by_name.values().flat_map(|it| it.detector.services()) {
+            services.remove(service);
+        }
+        services
+    }
+
+    /// Returns all detectors with their environments.
+    pub(super) fn detectors<'a>(
+        &'a mut self,
+        rest: &'a mut Detector,
+    ) -> Vec<(Option<&'a str>, &'a mut Detector)> {
+        let named = self.by_name.iter_mut();
+        let named = named.map(|(name, it)| (Some(name.as_str()), &mut it.detector));
+        named.chain([(None, rest)]).collect()
     }
 
     /// Returns the verdict on one environment, or on all of them and the `rest`.
     pub(super) fn verdict(&self, rest: &Detector, selected: Option<&str>) -> Verdict {
-        let mut all = match selected {
-            Some(_) => Verdict {
+        let mut all = rest.verdict().clone();
+        let named = self.by_name.iter();
+        let named = named.map(|(name, it)| (name.clone(), it.detector.verdict().clone()));
+        let mut named = BTreeMap::from_iter(named);
+        move_problems(&mut all, &mut named);
+        if selected.is_some() {
+            all = Verdict {
                 state: State::Idle,
                 ..Verdict::default()
-            },
-            None => rest.verdict().clone(),
-        };
-        for (name, environment) in &self.by_name {
-            all.environments.push(name.clone());
+            };
+        }
+        for (name, verdict) in &named {
             if selected.is_none_or(|selected| selected == name) {
-                add(&mut all, environment.detector.verdict(), name);
+                add(&mut all, verdict, name);
             }
         }
+        all.environments = self.by_name.keys().cloned().collect();
         if !self.by_name.is_empty() {
             all.problems = interleaved(all.problems);
         }
@@ -185,6 +216,58 @@ impl Environment {
     fn is_idle(&self) -> bool {
         let verdict = self.detector.verdict();
         verdict.state == State::Idle && verdict.notices.is_empty() && verdict.ended.is_empty()
+    }
+}
+
+/// Moves the problems that callers have found to the environments in which they start, unless they are listed there.
+fn move_problems(rest: &mut Verdict, named: &mut BTreeMap<String, Verdict>) {
+    let (mut problems, mut notices, mut ended) = (Vec::new(), Vec::new(), Vec::new());
+    for verdict in named.values_mut().chain([rest]) {
+        for (foreign, list) in [
+            (&mut problems, &mut verdict.problems),
+            (&mut notices, &mut verdict.notices),
+            (&mut ended, &mut verdict.ended),
+        ] {
+            foreign.extend(list.extract_if(.., |it| it.environment.is_some()));
+        }
+        if verdict.state == State::Problems && verdict.problems.is_empty() {
+            verdict.state = State::Unclear;
+        }
+    }
+    let reaches = |own: &Problem, found: &Problem| {
+        own.service == found.service || own.affected.contains(&found.service)
+    };
+    for found in problems {
+        let name = found.environment.clone().unwrap_or_default();
+        let verdict = named.entry(name).or_default();
+        (verdict.state, verdict.has_too_few_requests) = (State::Problems, false);
+        verdict.notices.retain(|it| it.service != found.service);
+        // Failed calls say more than missing spans.
+        let own = &mut verdict.problems;
+        own.retain(|it| it.service != found.service || it.kind != ProblemKind::Silent);
+        match own.iter_mut().find(|it| reaches(it, &found)) {
+            Some(origin) => {
+                let mut callers = found.affected;
+                callers.retain(|it| *it != origin.service && !origin.affected.contains(it));
+                origin.affected.extend(callers);
+            }
+            None => own.push(found),
+        }
+    }
+    for found in notices.into_iter().chain(ended) {
+        let name = found.environment.clone().unwrap_or_default();
+        let verdict = named.entry(name).or_default();
+        let ended = verdict
+            .ended
+            .iter()
+            .filter(|it| it.until_ms >= Some(found.since_ms));
+        let ended = ended.filter(|_| found.until_ms.is_some());
+        let mut listed = verdict.problems.iter().chain(&verdict.notices).chain(ended);
+        match found.until_ms {
+            _ if listed.any(|it| reaches(it, &found)) => {}
+            Some(_) => verdict.ended.push(found),
+            None => verdict.notices.push(found),
+        }
     }
 }
 

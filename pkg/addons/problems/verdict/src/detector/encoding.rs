@@ -48,8 +48,8 @@ impl Detector {
             put_history(out, &track.short);
         });
         put_choice(out, &STATES, &self.verdict.state);
-        put_list(out, self.verdict.problems.iter(), put_problem);
-        put_list(out, self.verdict.ended.iter(), put_problem);
+        put_own_problems(out, &self.verdict.problems);
+        put_own_problems(out, &self.verdict.ended);
     }
 
     /// Appends the second part. It is empty if nothing was observed since the first one was read alone.
@@ -71,7 +71,7 @@ impl Detector {
                 out.push(finding.is_notice.into());
             });
         }
-        put_list(out, self.verdict.notices.iter(), put_problem);
+        put_own_problems(out, &self.verdict.notices);
         out.push(self.verdict.has_too_few_requests.into());
         put_list(out, self.relapsing.iter(), |out, (service, seen_ms)| {
             put_bytes(out, service.as_bytes());
@@ -142,6 +142,13 @@ impl Detector {
         })?;
         Ok(self)
     }
+}
+
+/// Leaves out the problems of other environments, because the format cannot tell them apart. The next verdict restores
+/// the current ones from the findings.
+fn put_own_problems(out: &mut Vec<u8>, problems: &[Problem]) {
+    let own = Vec::from_iter(problems.iter().filter(|it| it.environment.is_none()));
+    put_list(out, own.into_iter(), put_problem);
 }
 
 fn put_timeline(out: &mut Vec<u8>, timeline: &Timeline) {

@@ -405,7 +405,7 @@ fn usual_rate(signal: &Signal<'_>) -> f32 {
 }
 
 /// Returns the number of requests that the last minute would usually have.
-fn expected(signal: &Signal<'_>, input: &Input<'_>) -> f32 {
+pub(super) fn expected(signal: &Signal<'_>, input: &Input<'_>) -> f32 {
     usual_rate(signal) * input.timeline.seconds(input.windows.now.clone())
 }
 
@@ -417,12 +417,12 @@ fn is_steady(signal: &Signal<'_>, input: &Input<'_>) -> bool {
 }
 
 /// Returns whether a source is so steady that each interval has requests.
-fn is_unbatched(signal: &Signal<'_>, input: &Input<'_>) -> bool {
+pub(super) fn is_unbatched(signal: &Signal<'_>, input: &Input<'_>) -> bool {
     let usual = &signal.history.usual;
     is_steady(signal, input) && usual.busy_seconds >= STEADY_SHARE * usual.seconds
 }
 
-fn have_stopped(signals: &[&Signal<'_>], input: &Input<'_>) -> bool {
+pub(super) fn have_stopped(signals: &[&Signal<'_>], input: &Input<'_>) -> bool {
     // After a long pause, the window is shorter than a minute at first.
     input.windows.now.end < input.timeline.intervals.len()
         && signals.iter().all(|signal| signal.now.requests == 0.0)

@@ -3,6 +3,7 @@
 mod environments;
 mod outside_caller;
 mod requests;
+mod shared_gateway;
 
 use api::services::NodeKind;
 use diagnostics::{ActivityMemory, ActivityReport, ServiceActivity};
@@ -135,6 +136,16 @@ fn push_of<const N: usize>(resources: [(&str, Vec<Span>); N]) -> Push {
         request: request.encode_to_vec().into(),
         skip_metrics: false,
     }
+}
+
+/// Adds attributes to each resource of a push.
+fn add_to_resources(push: &mut Push, attributes: &[&[(&str, &str)]]) {
+    let mut request = ExportTraceServiceRequest::decode(&*push.request).unwrap();
+    for (spans, more) in request.resource_spans.iter_mut().zip(attributes) {
+        let resource = spans.resource.as_mut().unwrap();
+        resource.attributes.extend(key_values(more));
+    }
+    push.request = request.encode_to_vec().into();
 }
 
 fn key_values(pairs: &[(&str, &str)]) -> Vec<KeyValue> {

@@ -1,0 +1,181 @@
+//! A problem names the environment of the broken service, also if its caller is in another one.
+
+use std::collections::BTreeSet;
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::*;
+
+/// What is wrong with `api`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    None,
+    Failing,
+    Slow,
+    /// It answers no call.
+    Down,
+    /// Every other call does not reach it.
+    Unreachable,
+    /// Its queries fail, and so do its requests.
+    Database,
+}
+
+/// The environment of the gateway, and for `api` each environment with its calls in 15 s and its fault.
+type Traffic<'a> = (&'a str, [(&'a str, u64, Fault); 2]);
+
+/// Services with their environments.
+type Named = BTreeSet<(String, String)>;
+
+fn tenant(source: Processor) -> Tenant {
+    let mut config = TenantConfig {
+        processors: [source, Processor::ServiceGraphs, Processor::Problems].into(),
+        ..TenantConfig::default()
+    };
+    config.separate_environments = true;
+    Tenant::with_config(ActivityMemory::new(1 << 24), config)
+}
+
+impl Tenant {
+    fn call_through(&mut self, gateway: &str, environment: &str, fault: Fault) {
+        self.pushes += 1;
+        let is_lost =
+            fault == Fault::Down || fault == Fault::Unreachable && self.pushes.is_multiple_of(2);
+        let is_failed = is_lost || matches!(fault, Fault::Failing | Fault::Database);
+        let millis = if fault == Fault::Slow { 900 } else { 20 };
+        let span = |id: u8, kind, millis: u64, is_failed, attributes: &[(&str, &str)]| Span {
+            trace_id: u128::from(self.pushes).to_be_bytes().into(),
+            span_id: vec![id; 8],
+            parent_span_id: vec![id - 1; 8],
+            name: "GET".to_owned(),
+            kind,
+            start_time_unix_nano: self.clock.unix_nanos() - millis * SECOND / 1_000,
+            end_time_unix_nano: self.clock.unix_nanos(),
+            status: Some(Status {
+                code: if is_failed { 2 } else { 0 },
+                ..Status::default()
+            }),
+            attributes: key_values(attributes),
+            ..Span::default()
+        };
+        let outer = vec![
+            span(1, SERVER, millis, is_failed, &[]),
+            span(
+                2,
+                CLIENT,
+                millis,
+                is_failed,
+                &[("server.address", environment)],
+            ),
+        ];
+        let inner = vec![
+            span(3, SERVER, millis, is_failed, &[]),
+            span(
+                4,
+                CLIENT,
+                5,
+                fault == Fault::Database,
+                &[("db.system", "redis")],
+            ),
+        ];
+        let inner = if is_lost { Vec::new() } else { inner };
+        let place = |name| [(api::environments::ATTRIBUTES[0], name)];
+        let mut push = push_of([("gateway", outer), ("api", inner)]);
+        add_to_resources(&mut push, &[&place(gateway), &place(environment)]);
+        self.instance.push(&push).unwrap();
+    }
+
+    /// Returns all that had a problem at any of the collections, or is listed as ended.
+    fn serve(&mut self, minutes: u64, (gateway, backends): Traffic<'_>) -> Named {
+        let mut named = Named::new();
+        for _ in 0..4 * minutes {
+            for (environment, calls, fault) in backends {
+                (0..calls).for_each(|_| self.call_through(gateway, environment, fault));
+            }
+            self.wait(15);
+            self.instance.waiting_spans().expire();
+            self.instance.collect(CollectionKind::Periodic);
+            let verdict = self.instance.activity.last_verdict();
+            let listed = verdict.problems.into_iter().chain(verdict.ended);
+            named.extend(listed.map(|it| (it.service, it.environment.unwrap_or_default())));
+        }
+        // Without its only service, an environment has no spans at all.
+        named.retain(|(service, _)| !service.is_empty());
+        named
+    }
+
+    fn reload_activity(&self) {
+        let (aggregator, now_ms) = (self.instance.aggregator(), self.clock.unix_millis());
+        let (activity, saved) = (&self.instance.activity, self.instance.activity.export());
+        activity.restart(aggregator.series(), now_ms);
+        activity.read(&*saved, aggregator.series(), now_ms).unwrap();
+    }
+}
+
+fn named(all: &[(&str, &str)]) -> Named {
+    let all = all.iter();
+    all.map(|(service, place)| ((*service).to_owned(), (*place).to_owned()))
+        .collect()
+}
+
+#[test]
+fn forall_faults_behind_a_shared_gateway_only_the_broken_service_is_named() {
+    let faults = [Fault::Failing, Fault::Slow, Fault::Down, Fault::Database];
+    for seed in fixtures::default_seeds(0..12) {
+        let mut random = StdRng::seed_from_u64(seed);
+        let (fault, gateway) = (
+            faults[seed as usize % 4],
+            ["prod", "", "shared"][seed as usize % 3],
+        );
+        let source = [Processor::Requests, Processor::SpanMetrics][random.random_range(0..2)];
+        let healthy = ["prod", "staging"].map(|it| (it, random.random_range(10..40), Fault::None));
+        let (mut broken, place) = (healthy, usize::from(random.random_bool(0.75)));
+        broken[place].2 = fault;
+        let mut tenant = tenant(source);
+        let case = format!("seed {seed}: {gateway:?}, {broken:?}, {source:?}");
+        assert_eq!(tenant.serve(5, (gateway, healthy)), named(&[]), "{case}");
+        let mut got = tenant.serve(2, (gateway, broken));
+        if random.random_bool(0.5) {
+            tenant.reload_activity();
+        }
+        got.extend(tenant.serve(random.random_range(1..14), (gateway, broken)));
+        let problems = tenant.instance.activity.last_verdict().problems;
+        let is_felt = |it: &api::problems::Problem| it.affected.iter().any(|it| it == "gateway");
+        assert!(problems.iter().any(is_felt), "{case}: {problems:?}");
+        got.extend(tenant.serve(12, (gateway, healthy)));
+        let origin = if fault == Fault::Database {
+            "redis"
+        } else {
+            "api"
+        };
+        assert_eq!(got, named(&[(origin, broken[place].0)]), "{case}");
+        assert_eq!(
+            tenant.instance.activity.last_verdict().problems,
+            [],
+            "{case}"
+        );
+    }
+}
+
+#[test]
+fn broken_staging_does_not_hide_a_fault_in_production() {
+    for fault in [Fault::Failing, Fault::Down, Fault::Unreachable] {
+        let traffic = |prod, staging| ("prod", [("prod", 30, prod), ("staging", 20, staging)]);
+        let mut tenant = tenant(Processor::Requests);
+        tenant.serve(5, traffic(Fault::None, Fault::None));
+        let before = tenant.serve(3, traffic(Fault::None, Fault::Failing));
+        assert_eq!(before, named(&[("api", "staging")]), "{fault:?}");
+        let state = tenant
+            .instance
+            .activity_in(Some("prod"), None)
+            .verdict
+            .state;
+        assert_eq!(state, api::problems::State::Unclear, "{fault:?}");
+        let both = tenant.serve(2, traffic(fault, Fault::Failing));
+        assert_eq!(
+            both,
+            named(&[("api", "prod"), ("api", "staging")]),
+            "{fault:?}"
+        );
+    }
+}
