@@ -65,7 +65,7 @@ fn text(response: &ProblemsResponse) -> String {
         text.push_str("\nEnded in the last hour:\n");
         text.extend(verdict.ended.iter().map(describe));
     }
-    if let Some(hint) = verdict.environment_hint() {
+    for hint in verdict.hints() {
         let _ = writeln!(text, "\n{}", printable(&hint));
     }
     missing(&mut text, &response.missing);

@@ -6,6 +6,7 @@ pub(crate) mod lane_key_encoding;
 pub mod otlp_enum_names;
 pub(crate) mod possible_labels;
 pub(crate) mod relabelling;
+pub(crate) mod service_name;
 pub(crate) mod span_name_template;
 pub(crate) mod status;
 
@@ -106,22 +107,24 @@ impl<'b> LabelWriter<'b> {
         Ok(())
     }
 
-    pub(crate) fn job(
+    /// Adds a label with `namespace/name`, or with the name alone if the namespace is empty.
+    pub(crate) fn qualified(
         &mut self,
+        label: &str,
         namespace: Option<AnyValue<'_>>,
         name: Option<AnyValue<'_>>,
     ) -> Result<(), InvalidLabels> {
         self.text.clear();
         self.append(name)?;
-        if !self.text.is_empty() {
+        if namespace.is_some() && !self.text.is_empty() {
             let name = std::mem::take(&mut self.text);
             self.append(namespace)?;
             if !self.text.is_empty() {
-                self.text.push('/');
+                self.text.push(api::namespaces::SEPARATOR);
             }
             self.text.push_str(&name);
         }
-        self.flush("job");
+        self.flush(label);
         Ok(())
     }
 

@@ -47,6 +47,7 @@ use crate::histogram_kind::histogram_kind;
 use crate::labels::environment::Environment;
 use crate::labels::lane_key_encoding::{key_of_settings, write_raw};
 use crate::labels::relabelling::Relabelling;
+use crate::labels::service_name::ServiceName;
 use crate::labels::{LabelLimits, ReservedNames, label_name};
 use crate::span_fields::{Parent, kind};
 use crate::span_filter::{FilterMemo, SpanFilter};
@@ -82,7 +83,7 @@ pub struct ServiceGraphs {
     /// The filter policies of service graphs.
     pub filter: SpanFilter,
     multiplier: SpanMultiplier,
-    service_name: KeyIndex,
+    service_name: ServiceName,
     peers: Peers,
     /// Empty with `count_unpaired_calls`, which looks for a better name first.
     unknown_server_name: String,
@@ -189,7 +190,9 @@ impl ServiceGraphs {
         };
         let count = |limit: u64| usize::try_from(limit).unwrap_or(usize::MAX);
         let is_bounded = settings.max_queues_and_databases > 0;
+        let service_name = ServiceName::new(config, wanted);
         let sides_key = key_of_settings(&(
+            service_name,
             &dimensions,
             environment,
             &peers,
@@ -206,7 +209,7 @@ impl ServiceGraphs {
                 settings.enable_tracestate_span_multiplier,
                 wanted,
             ),
-            service_name: wanted.want("service.name"),
+            service_name,
             rules: EdgeRules {
                 wait_ms: i64::try_from(settings.wait.as_millis()).unwrap_or(i64::MAX),
                 max_items: i64::try_from(settings.max_items).unwrap_or(i64::MAX),
@@ -265,17 +268,16 @@ impl ServiceGraphs {
         values: Values<'_, '_>,
         scratch: &mut Vec<u8>,
     ) -> ResourceSide {
-        let name = values.in_resource(self.service_name);
         scratch.clear();
         scratch.extend_from_slice(&self.sides_key.to_bytes());
-        write_raw(name, scratch);
+        self.service_name.write_key(values, scratch);
         self.rules.labelling.environment.write_key(values, scratch);
         for dimension in &self.rules.labelling.dimensions {
             write_raw(values.in_resource(dimension.key), scratch);
         }
         ResourceSide {
             key: self.hasher.key(scratch),
-            has_service: name.is_some_and(is_named),
+            has_service: self.service_name.name(values).is_some_and(is_named),
             has_database: self.peers.database(values).is_some(),
         }
     }

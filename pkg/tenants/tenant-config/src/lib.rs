@@ -145,6 +145,10 @@ pub struct TenantConfig {
     /// `deployment.environment`, and problems are judged for each environment. Default: false.
     #[schemars(transform = tenants_may_set)]
     pub separate_environments: bool,
+    /// Whether a service with the resource attribute `service.namespace` is named `NAMESPACE/NAME`, in series, pages
+    /// and problems. Default: false.
+    #[schemars(transform = tenants_may_set)]
+    pub separate_namespaces: bool,
     /// Remote-write destinations of the tenant's samples. They replace all destinations of the
     /// weaker layers. Default: none.
     #[serde(with = "shared_list")]
@@ -243,6 +247,7 @@ impl Default for TenantConfig {
             trace_id_label_name: "traceID".to_owned(),
             span_name_sanitization: SpanNameSanitization::Off,
             separate_environments: false,
+            separate_namespaces: false,
             remote_write: Arc::default(),
             remote_write_headers: RemoteWriteHeaders::default(),
             ring_size: None,

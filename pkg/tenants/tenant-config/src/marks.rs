@@ -85,6 +85,7 @@ mod tests {
         "metrics_generator.native_histogram_min_reset_duration",
         "metrics_generator.processors",
         "metrics_generator.separate_environments",
+        "metrics_generator.separate_namespaces",
         "metrics_generator.span_name_sanitization",
         "metrics_generator.trace_id_label_name",
         "metrics_generator.failures.exclude",

@@ -15,6 +15,7 @@ pub mod kafka;
 pub mod listeners;
 pub mod log_level;
 pub mod missing_service;
+pub mod namespaces;
 pub mod overrides;
 pub mod problems;
 pub mod processors;

@@ -42,6 +42,10 @@ pub struct Verdict {
     /// `separate_environments`, or beyond its limit. The list can be incomplete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mixed_environments: Vec<String>,
+    /// Services that count as one because they have the same name, each as `NAMESPACE/NAME`. Empty with
+    /// `separate_namespaces`. The list can be incomplete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mixed_services: Vec<String>,
 }
 
 /// The summary of a verdict. Greater values say more.
@@ -105,8 +109,19 @@ pub enum ProblemKind {
 }
 
 impl Verdict {
-    /// Returns advice for people if environments are judged together.
-    pub fn environment_hint(&self) -> Option<String> {
+    /// Returns advice for people if environments are judged together, or services of several namespaces.
+    pub fn hints(&self) -> impl Iterator<Item = String> + use<> {
+        let names = listed(&self.mixed_services);
+        let of_namespaces = (!names.is_empty()).then(|| {
+            format!(
+                "Services with the same name count as one, so one can hide the outage of another: {names}. \
+                 Set metrics_generator.separate_namespaces to true for this tenant."
+            )
+        });
+        self.environment_hint().into_iter().chain(of_namespaces)
+    }
+
+    fn environment_hint(&self) -> Option<String> {
         let advice = match self.environments.is_empty() {
             true => "Set metrics_generator.separate_environments to true for this tenant.",
             false => "There are too many to separate. Give short-lived ones a common name.",

@@ -78,7 +78,8 @@ pub enum NodeKind {
 /// One service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceSummary {
-    /// Its `service.name`, or the name of the database, queue or external system.
+    /// Its `service.name`, or the name of the database, queue or external system. With `separate_namespaces`,
+    /// a service that has a `service.namespace` is named `NAMESPACE/NAME`.
     pub name: String,
     /// Its `service.namespace`, or else its `k8s.namespace.name`; empty if it has neither.
     #[serde(default)]

@@ -10,13 +10,13 @@ mod environments;
 mod hours;
 mod instances;
 mod last_hour;
+mod mixed_names;
 mod namespaces;
 mod queues;
 mod registry_reader;
 mod report;
 mod request_shares;
 mod saved;
-mod seen_environments;
 mod tenant_label;
 mod verdict_input;
 
@@ -37,11 +37,11 @@ pub use self::report::{
 
 use self::environments::{Environments, is_call_of, is_in};
 use self::hours::Hours;
+pub use self::mixed_names::MixedNames;
 pub use self::namespaces::Namespaces;
 use self::registry_reader::{read_report, tables, traced_requests};
 use self::request_shares::Operations;
 pub use self::request_shares::SpanTallies;
-pub use self::seen_environments::SeenEnvironments;
 pub use self::tenant_label::TenantLabel;
 use crate::TenantSeries;
 
@@ -88,7 +88,7 @@ pub struct Activity {
     /// Outside of it for the same reason.
     pub tallies: SpanTallies,
     /// Outside of it for the same reason.
-    pub seen_environments: SeenEnvironments,
+    pub mixed_names: MixedNames,
     /// The label in which a scraper stores the tenant's id.
     target_label: Mutex<Option<Box<str>>>,
 }
@@ -104,6 +104,8 @@ struct Recorded {
     /// Judges the series that belong to none of the `environments`.
     detector: Detector,
     environments: Environments,
+    /// The setting `separate_namespaces`, by which the services in the hours and in the detectors are named.
+    has_namespaces: bool,
     /// Whether spans may be waiting in Kafka, as of the last collection.
     lacks_records: bool,
     operations: Operations,
@@ -173,7 +175,7 @@ impl Activity {
             memory,
             recorded: Mutex::new(recorded),
             namespaces: Namespaces::default(),
-            seen_environments: SeenEnvironments::default(),
+            mixed_names: MixedNames::default(),
             tallies,
             target_label: Mutex::default(),
         }
@@ -205,7 +207,7 @@ impl Activity {
         lacks_records: bool,
         now_ms: i64,
     ) -> Option<Vec<Problem>> {
-        self.seen_environments.resume();
+        self.mixed_names.resume();
         let mut recorded = self.recorded.lock();
         if !self.retain_if_allowed(&mut recorded, source, now_ms) {
             return None;
@@ -350,6 +352,11 @@ impl Recorded {
     }
 
     fn start(&mut self, source: TenantSeries<'_>, tallies: &SpanTallies, now_ms: i64) {
+        if self.is_renamed(source) {
+            // The former names would seem silent.
+            (self.hours, self.detector, self.environments) = Default::default();
+            self.has_namespaces = source.config.separate_namespaces;
+        }
         tallies.allow(source.registry.active().series as usize);
         let newer = source.registry.baseline(&tables(source), now_ms);
         self.baselines = Some(Baselines {
@@ -359,7 +366,11 @@ impl Recorded {
         });
     }
 
-    /// Starts the baselines again if settings have replaced one of their tables, for example by one with other buckets.
+    fn is_renamed(&self, source: TenantSeries<'_>) -> bool {
+        self.has_namespaces != source.config.separate_namespaces
+    }
+
+    /// Starts the baselines again if settings have renamed the services, or replaced a table, as by one with other buckets.
     /// Otherwise the time since the baselines would look like a time without spans.
     fn renew_if_outdated(&mut self, source: TenantSeries<'_>, tallies: &SpanTallies, now_ms: i64) {
         let current = tables(source);
@@ -371,7 +382,7 @@ impl Recorded {
                 // A new table of requests replaces that of spans as their source.
                 baseline.is_outdated(&current) || baseline.is_outdated(source.requests.as_slice())
             });
-        if is_outdated {
+        if is_outdated || self.baselines.is_some() && self.is_renamed(source) {
             self.start(source, tallies, now_ms);
             self.renewed_ms = Some(now_ms);
             // They belong to the time that is left out.

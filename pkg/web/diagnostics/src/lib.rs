@@ -12,7 +12,7 @@ use tenant_config::TenantConfig;
 
 pub use self::activity::{
     Activity, ActivityMemory, ActivityReport, Durations, EdgeActivity, EndpointActivity,
-    InstanceActivity, MinuteActivity, Namespaces, Requests, SeenEnvironments, ServiceActivity,
+    InstanceActivity, MinuteActivity, MixedNames, Namespaces, Requests, ServiceActivity,
     ServiceDetail, SpanMetricNames, SpanTallies, TenantLabel, TraceActivity,
 };
 pub use self::inspection::overflow_share::Overflow;

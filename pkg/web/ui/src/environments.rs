@@ -27,7 +27,7 @@ pub fn condition(name: &str) -> String {
     format!(r#"({current} || ((resource.{key} = nil || resource.{key} =~ "\\s*") && {former}))"#)
 }
 
-/// Renders links to a page in each environment, and the hint if some are judged together.
+/// Renders links to a page in each environment, and hints if environments or services are judged together.
 pub(crate) fn choice(frame: &Frame, page: Page, verdict: &Verdict) -> Markup {
     let selected = frame.environment.as_deref();
     let link = |name: Option<&str>| {
@@ -48,7 +48,7 @@ pub(crate) fn choice(frame: &Frame, page: Page, verdict: &Verdict) -> Markup {
                     @for name in &verdict.environments { (link(Some(name))) }
                 }
             }
-            @for text in unknown.into_iter().chain(verdict.environment_hint()) { p.notice { (text) } }
+            @for text in unknown.into_iter().chain(verdict.hints()) { p.notice { (text) } }
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Prepared TraceQL queries about the services of a tenant, for links and as examples.
 
+use api::namespaces::{ATTRIBUTE, SEPARATOR};
 use api::requests::REQUESTS;
 use api::services::{EdgeSummary, NodeKind, RequestStats, ServicesResponse};
 
@@ -8,6 +9,9 @@ const SLOW_SECONDS: f64 = 0.5;
 
 /// The connection type of calls to databases.
 const DATABASE: &str = "database";
+
+/// The most slashes in the name of a service that are tried as the end of its namespace.
+const MAX_SEPARATORS: usize = 3;
 
 /// Characters that end the name of an attribute in a query, besides white space.
 const NAME_ENDS: &str = "{}()=~!<>&|^,\"`\\";
@@ -75,11 +79,44 @@ pub fn escaped(text: &str) -> String {
         .collect()
 }
 
+/// Returns the condition for the spans of a service. With `separate_namespaces`, its name can begin with a namespace.
+pub fn of_service(service: &str) -> String {
+    let named = |name| format!("resource.service.name = {}", quoted(name));
+    let others = Vec::from_iter(readings(service).map(|(namespace, name)| {
+        format!(
+            "(resource.{ATTRIBUTE} = {} && {})",
+            quoted(namespace),
+            named(name)
+        )
+    }));
+    match others.is_empty() {
+        true => named(service),
+        false => format!("({} || {})", others.join(" || "), named(service)),
+    }
+}
+
+/// Returns the condition for the spans of all other services. A comparison with a missing attribute is never true.
+pub fn of_other_services(service: &str) -> String {
+    let other = |name| format!("resource.service.name != {}", quoted(name));
+    readings(service).fold(other(service), |all, (namespace, name)| {
+        let (namespace, name) = (quoted(namespace), other(name));
+        format!(
+            "{all} && (resource.{ATTRIBUTE} = nil || resource.{ATTRIBUTE} != {namespace} || {name})"
+        )
+    })
+}
+
+/// Returns the pairs of a namespace and a name that give the name of a service. Both can contain slashes.
+fn readings(service: &str) -> impl Iterator<Item = (&str, &str)> {
+    let ends = service.match_indices(SEPARATOR).take(MAX_SEPARATORS);
+    ends.filter_map(|(end, _)| Some((service.get(..end)?, service.get(end + 1..)?)))
+}
+
 /// Finds the failed spans of a service.
 pub(crate) fn errors_of(service: &str, requests: &RequestStats) -> String {
     format!(
-        "{{ resource.service.name = {} && {FAILED} }}{}",
-        quoted(service),
+        "{{ {} && {FAILED} }}{}",
+        of_service(service),
         correction(requests.differs_from_status)
     )
 }
@@ -102,22 +139,19 @@ pub fn around_failures(query: &str) -> Option<(&str, &str)> {
 /// Finds the slowest of the requests that a service served.
 pub(crate) fn slow_requests_of(service: &str, requests: &RequestStats) -> String {
     format!(
-        "{{ resource.service.name = {} && {REQUESTS} && duration > {} }}",
-        quoted(service),
+        "{{ {} && {REQUESTS} && duration > {} }}",
+        of_service(service),
         slow(requests)
     )
 }
 
 /// Finds the calls from a service to another one, or to a database.
 pub(crate) fn calls(edge: &EdgeSummary) -> String {
-    let client = quoted(&edge.client);
+    let client = of_service(&edge.client);
     match edge.connection_type.as_str() {
-        DATABASE => format!("{{ resource.service.name = {client} && {} }}", database()),
-        "virtual_node" => format!("{{ resource.service.name = {client} && kind = client }}"),
-        _ => format!(
-            "{{ resource.service.name = {client} }} > {{ resource.service.name = {} }}",
-            quoted(&edge.server)
-        ),
+        DATABASE => format!("{{ {client} && {} }}", database()),
+        "virtual_node" => format!("{{ {client} && kind = client }}"),
+        _ => format!("{{ {client} }} > {{ {} }}", of_service(&edge.server)),
     }
 }
 
@@ -198,8 +232,8 @@ pub fn examples(services: &ServicesResponse) -> Vec<PreparedQuery> {
     if let Some(edge) = busiest {
         let title = format!("Database queries of {}", edge.client);
         let query = format!(
-            "{{ resource.service.name = {} && {} }} | quantile_over_time(duration, .5, .95)",
-            quoted(&edge.client),
+            "{{ {} && {} }} | quantile_over_time(duration, .5, .95)",
+            of_service(&edge.client),
             database()
         );
         examples.push(PreparedQuery::new(title, query));
@@ -238,7 +272,7 @@ mod tests {
 
     #[test]
     fn prepared_queries_are_valid_whatever_the_names_are() {
-        for name in ["cart", "a \"b\" \\ {c}\n|", "שלום", "<script>"] {
+        for name in ["cart", "a \"b\" \\ {c}\n|", "שלום", "<script>", "a/b//"] {
             let shop = shop(name);
             let mut queries: Vec<_> = examples(&shop).into_iter().map(|it| it.query).collect();
             assert_eq!(queries.len(), 8, "{queries:?}");
@@ -251,6 +285,7 @@ mod tests {
                 }));
             }
             queries.push(format!("{{ {} = 1 }}", attribute("span", name)));
+            queries.push(format!("{{ {} }}", of_other_services(name)));
             for query in queries {
                 assert!(query_syntax::parse(&query).is_ok(), "{query}");
             }
@@ -274,6 +309,20 @@ mod tests {
                 assert!(query_syntax::parse(&it.query).is_ok(), "{it:?}");
             }
         }
+    }
+
+    #[test]
+    fn name_with_a_slash_may_have_a_namespace() {
+        let short = |text: String| text.replace("resource.service.", "");
+        assert_eq!(short(of_service("api")), r#"name = "api""#);
+        assert_eq!(
+            short(of_service("shop/api")),
+            r#"((namespace = "shop" && name = "api") || name = "shop/api")"#
+        );
+        assert_eq!(
+            short(of_other_services("shop/api")),
+            r#"name != "shop/api" && (namespace = nil || namespace != "shop" || name != "api")"#
+        );
     }
 
     #[test]

@@ -95,12 +95,14 @@ fn table(frame: &Frame, response: &ServicesResponse, sort: &str) -> Markup {
 fn row(frame: &Frame, service: &ServiceSummary, period_seconds: f64) -> Markup {
     let (requests, history) = (&service.requests, &service.history);
     let errors = Health::of(requests, period_seconds).text_class();
+    let after_namespace = service.name.strip_prefix(&service.namespace);
+    let is_in_name = after_namespace.is_some_and(|it| it.starts_with(api::namespaces::SEPARATOR));
     html! {
         tr data-name=(service.name) {
             th scope="row" {
                 a href=(frame.link("/service").with("name", &service.name)) { (name(&service.name)) }
                 (kind(service.kind))
-                @if !service.namespace.is_empty() { " " span.namespace title="Namespace" { (name(&service.namespace)) } }
+                @if !service.namespace.is_empty() && !is_in_name { " " span.namespace title="Namespace" { (name(&service.namespace)) } }
             }
             td.number data-head="Requests" {
                 (sparkline(&history.per_second, rate)) span { (rate(requests.per_second)) }

@@ -65,6 +65,7 @@ const VARIED: &[(&str, &str)] = &[
     ("native_histogram_min_reset_duration", r#"["1h"]"#),
     ("span_name_sanitization", r#"["enabled", "dry_run"]"#),
     ("separate_environments", "[true]"),
+    ("separate_namespaces", "[true]"),
     ("stale_on_shutdown", "[true]"),
     ("disable_collection", "[true]"),
     ("remote_write", "[[]]"),

@@ -217,7 +217,11 @@ impl Inspection {
             }
             _ => return,
         }
-        let mut split = Split::of(&push.request, &self.service);
+        let mut split = Split::of(
+            &push.request,
+            &self.service,
+            self.config.separate_namespaces,
+        );
         let ledger = match push.skip_metrics {
             true => Ledger::skipped(split.service_spans),
             false => {

@@ -391,10 +391,12 @@ impl Instance {
             .activity
             .report(aggregator.series(), environment, detail, now_ms);
         self.activity.namespaces.assign(&mut report.services);
-        if !aggregator.config.separate_environments {
-            let seen = &self.activity.seen_environments;
-            report.verdict.mixed_environments = seen.several(self.clock.unix_millis());
-        }
+        let mixed = &self.activity.mixed_names;
+        mixed.add_to(
+            &mut report.verdict,
+            &aggregator.config,
+            self.clock.unix_millis(),
+        );
         if self.is_catching_up() {
             report.note_catching_up();
         }

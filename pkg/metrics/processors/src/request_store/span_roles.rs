@@ -10,6 +10,7 @@ use crate::attributes::id_padding::padded;
 use crate::attributes::semantic_conventions::names;
 use crate::attributes::{KeyIndex, Values, WantedKeys};
 use crate::labels::environment::Environment;
+use crate::labels::service_name::ServiceName;
 use crate::service_graphs::has_links;
 use crate::span_fields::{Parent, kind};
 use crate::span_status::SpanStatus;
@@ -69,7 +70,7 @@ const STREAMS: [(&[u8], &[u8]); 5] = [
 pub(crate) struct SpanClassifier {
     /// The operation of a messaging span, under each of its names.
     operations: Vec<KeyIndex>,
-    service_name: KeyIndex,
+    service_name: ServiceName,
     environment: Environment,
 }
 
@@ -86,7 +87,7 @@ impl SpanClassifier {
         let operations = names("messaging.operation.type").into_iter();
         Self {
             operations: operations.map(|key| wanted.want(key)).collect(),
-            service_name: wanted.want("service.name"),
+            service_name: ServiceName::new(config, wanted),
             environment: Environment::new(config, wanted),
         }
     }
@@ -141,7 +142,10 @@ impl SpanClassifier {
     pub(crate) fn service(&self, values: Values<'_, '_>, scratch: &mut Vec<u8>) -> u32 {
         scratch.clear();
         self.environment.write_key(values, scratch);
-        if let Some(AnyValue::String(name)) = values.in_resource(self.service_name) {
+        if let Some(namespace) = self.service_name.namespace(values) {
+            scratch.extend(namespace.iter().chain(b"/"));
+        }
+        if let Some(AnyValue::String(name)) = self.service_name.name(values) {
             scratch.extend_from_slice(name);
         }
         xxh3_64(scratch) as u32

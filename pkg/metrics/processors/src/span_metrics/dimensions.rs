@@ -11,6 +11,7 @@ use crate::labels::lane_key_encoding::{write_bytes, write_raw};
 use crate::labels::otlp_enum_names;
 use crate::labels::possible_labels::PossibleLabels;
 use crate::labels::relabelling::Relabelling;
+use crate::labels::service_name::ServiceName;
 use crate::labels::span_name_template::template;
 use crate::labels::status::StatusLabel;
 use crate::labels::{LabelLimits, LabelWriter, ReservedNames, label_name};
@@ -33,7 +34,7 @@ pub(super) fn intrinsic_labels(settings: &SpanMetricsConfig) -> [&str; 5] {
 pub(super) struct Dimensions {
     intrinsic: IntrinsicDimensions,
     name_sanitization: SpanNameSanitization,
-    service_name: KeyIndex,
+    service_name: ServiceName,
     service_label: String,
     span_name_label: String,
     /// Whether a value of the span takes precedence over one of the resource.
@@ -103,7 +104,7 @@ impl Dimensions {
         Self {
             intrinsic: settings.intrinsic_labels(),
             name_sanitization: config.span_name_sanitization,
-            service_name: wanted.want("service.name"),
+            service_name: ServiceName::new(config, wanted),
             service_label: settings.service_label.clone(),
             span_name_label: settings.span_name_label.clone(),
             prefers_span: settings.prefer_span_attributes,
@@ -227,7 +228,7 @@ impl Dimensions {
     /// Writes the part of the lane key that all spans of a resource share.
     pub(super) fn write_resource_key(&self, values: Values<'_, '_>, out: &mut Vec<u8>) {
         if self.intrinsic.service {
-            write_raw(values.in_resource(self.service_name), out);
+            self.service_name.write_key(values, out);
         }
         for key in self.attribute_keys() {
             write_raw(values.in_resource(key), out);
@@ -303,7 +304,8 @@ impl Dimensions {
     ) -> Result<(), InvalidLabels> {
         let mut writer = LabelWriter::new(labels, self.limits);
         if self.intrinsic.service {
-            writer.value(&self.service_label, values.in_resource(self.service_name))?;
+            self.service_name
+                .write_label(&self.service_label, values, &mut writer)?;
         }
         if self.intrinsic.span_name {
             let name = std::str::from_utf8(span.name).map_err(|_| InvalidLabels)?;
@@ -370,7 +372,7 @@ impl Target {
     ) -> Result<(), InvalidLabels> {
         let name = values.in_resource(self.name);
         let namespace = values.in_resource(self.namespace);
-        writer.job(namespace, name)?;
+        writer.qualified("job", namespace, name)?;
         match self.instance {
             Some(instance) => writer.value("instance", values.in_resource(instance)),
             None => Ok(()),

@@ -166,7 +166,7 @@ impl TargetInfo {
         {
             writer.text(label, &name);
         }
-        writer.job(identity.namespace, identity.name)?;
+        writer.qualified("job", identity.namespace, identity.name)?;
         if self.has_instance {
             writer.value("instance", identity.instance)?;
         }

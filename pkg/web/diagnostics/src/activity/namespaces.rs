@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use api::namespaces::{ATTRIBUTE, qualified};
 use otlp::{AnyValue, Request, ResourceSpans};
 use parking_lot::Mutex;
 
@@ -20,11 +21,11 @@ pub struct Namespaces(Mutex<HashMap<Box<str>, Box<str>>>);
 
 impl Namespaces {
     /// Notes the namespaces in an OTLP request. The latest one of a service counts.
-    pub fn learn(&self, request: &[u8]) {
+    pub fn learn(&self, request: &[u8], are_separate: bool) {
         let resources = Request::new(request).resource_spans().map_while(Result::ok);
-        for (service, namespace) in resources.filter_map(names) {
+        for (service, namespace) in resources.filter_map(|it| names(it, are_separate)) {
             let mut known = self.0.lock();
-            let is_new = match known.get(service) {
+            let is_new = match known.get(service.as_str()) {
                 Some(before) => **before != *namespace,
                 None => known.len() < MAX_SERVICES,
             };
@@ -49,20 +50,24 @@ impl Namespaces {
     }
 }
 
-/// Returns the service and the namespace of a resource.
-fn names(resource: ResourceSpans<'_>) -> Option<(&str, &str)> {
-    let text = |key: &str| {
-        let mut attributes = resource.attributes().map_while(Result::ok);
-        match attributes
-            .find(|attribute| attribute.key == key.as_bytes())?
-            .value
-        {
-            AnyValue::String(text) if (1..=MAX_NAME_BYTES).contains(&text.len()) => {
-                std::str::from_utf8(text).ok()
-            }
-            _ => None,
+/// Returns the service of a resource as series name it, and its namespace.
+fn names(resource: ResourceSpans<'_>, are_separate: bool) -> Option<(String, &str)> {
+    let own = text_in(resource, ATTRIBUTE);
+    let namespace = own.or_else(|| text_in(resource, "k8s.namespace.name"))?;
+    let prefix = own.filter(|_| are_separate).unwrap_or_default();
+    Some((
+        qualified(prefix, text_in(resource, "service.name")?),
+        namespace,
+    ))
+}
+
+/// Returns an attribute of a resource, if it is text that is neither empty nor too long.
+pub(super) fn text_in<'a>(resource: ResourceSpans<'a>, key: &str) -> Option<&'a str> {
+    let mut attributes = resource.attributes().map_while(Result::ok);
+    match attributes.find(|it| it.key == key.as_bytes())?.value {
+        AnyValue::String(text) if (1..=MAX_NAME_BYTES).contains(&text.len()) => {
+            std::str::from_utf8(text).ok()
         }
-    };
-    let namespace = text("service.namespace").or_else(|| text("k8s.namespace.name"))?;
-    Some((text("service.name")?, namespace))
+        _ => None,
+    }
 }

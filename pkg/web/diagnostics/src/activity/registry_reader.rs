@@ -172,7 +172,7 @@ pub(super) fn read_report(
         remove_refusals(&mut reader.edges, &reader.sides, problems);
     }
     if let (Some(detail), Some(table)) = (&mut detail, source.target_info) {
-        detail.instances = instances(registry, table, environment, &detail.name, now_ms);
+        detail.instances = instances(source, table, environment, &detail.name, now_ms);
     }
     let mut report = reader.finish(detail);
     report.span_metric_names = names;

@@ -16,8 +16,13 @@ use super::hours::Hours;
 use super::request_shares::Operations;
 use crate::TenantSeries;
 
-/// The text that tells this file from others with the same blocks.
-const HEADER: &[u8] = b"activity";
+/// Returns the text that tells this file from others with the same blocks.
+fn header(has_namespaces: bool) -> &'static [u8] {
+    match has_namespaces {
+        true => b"activity with namespaces",
+        false => b"activity",
+    }
+}
 
 impl Activity {
     /// Returns the recorded activity for a state; empty if none is recorded.
@@ -45,7 +50,7 @@ impl Activity {
             return Ok(None);
         }
         let mut writer = BlockWriter::new(out)?;
-        put_bytes(&mut writer.records, HEADER);
+        put_bytes(&mut writer.records, header(recorded.has_namespaces));
         put_signed(&mut writer.records, recorded.viewed_ms.unwrap_or(0));
         recorded.detector.encode(&mut writer.records);
         recorded.hours.encode(&mut writer.records);
@@ -85,8 +90,12 @@ impl Activity {
         let (mut reader, mut block) = (BlockReader::new(input)?, Vec::new());
         reader.next_block(&mut block)?;
         let mut fields = Fields::new(&block);
-        if fields.bytes()? != HEADER {
-            return Err(RestoreError::Foreign);
+        let has_namespaces = source.config.separate_namespaces;
+        match fields.bytes()? {
+            text if text == header(has_namespaces) => {}
+            // The services have other names now, and the former ones would seem silent.
+            text if text == header(!has_namespaces) => return Ok(()),
+            _ => return Err(RestoreError::Foreign),
         }
         let viewed_ms = Some(fields.signed()?).filter(|viewed_ms| *viewed_ms > 0);
         let (detector, hours) = (Detector::decode(&mut fields)?, Hours::decode(&mut fields)?);
@@ -99,6 +108,7 @@ impl Activity {
         let mut recorded = self.recorded.lock();
         (recorded.viewed_ms, recorded.detector, recorded.hours) = (viewed_ms, detector, hours);
         (recorded.operations, recorded.environments) = (operations, environments);
+        recorded.has_namespaces = has_namespaces;
         if recorded.baselines.is_none() {
             recorded.start(source, &self.tallies, now_ms);
         }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use api::namespaces::{ATTRIBUTE, qualified};
 use encoding::protobuf::put_field;
 use otlp::fields::request;
-use otlp::{Request, ResourceSpans};
+use otlp::{AnyValue, Request, ResourceSpans};
 
 /// Names of other services that are longer than this are not kept, in bytes.
 const MAX_NAME_BYTES: usize = 2_000;
@@ -25,13 +26,16 @@ pub struct Split {
 }
 
 impl Split {
-    /// Splits a push that has been parsed successfully before.
-    pub fn of(request: &[u8], service: &str) -> Self {
+    /// Splits a push that has been parsed successfully before. `has_namespaces` is the setting `separate_namespaces`.
+    pub fn of(request: &[u8], service: &str, has_namespaces: bool) -> Self {
         let mut split = Self::default();
         let mut name = String::new();
         for resource in Request::new(request).resource_spans().map_while(Result::ok) {
             name.clear();
             read_name(resource, &mut name);
+            if has_namespaces && let Some(namespace) = namespace_of(resource) {
+                name = qualified(namespace, &name);
+            }
             let is_own = name == service;
             let request = match is_own {
                 true => &mut split.of_service,
@@ -56,6 +60,14 @@ fn read_name(resource: ResourceSpans<'_>, name: &mut String) {
         && attribute.value.write_text(name, MAX_NAME_BYTES).is_err()
     {
         name.clear();
+    }
+}
+
+fn namespace_of(resource: ResourceSpans<'_>) -> Option<&str> {
+    let mut attributes = resource.attributes().map_while(Result::ok);
+    match attributes.find(|it| it.key == ATTRIBUTE.as_bytes())?.value {
+        AnyValue::String(text) => str::from_utf8(text).ok(),
+        _ => None,
     }
 }
 

@@ -291,6 +291,7 @@ fn shape_of_series(config: &TenantConfig) -> impl PartialEq {
             config.generate_native_histograms,
             config.span_name_sanitization,
             config.separate_environments,
+            config.separate_namespaces,
         ),
     )
 }

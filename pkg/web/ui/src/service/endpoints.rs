@@ -7,7 +7,7 @@ use super::request_cells;
 use crate::elements::{name, request_heads};
 use crate::format::count;
 use crate::frame::{Frame, SpanAccess};
-use crate::prepared_queries::{escaped, quoted};
+use crate::prepared_queries::{escaped, of_service, quoted};
 
 /// Stands for an identifier in a sanitized span name.
 const PLACEHOLDER: &str = "<_>";
@@ -63,7 +63,7 @@ fn kind(endpoint: &EndpointSummary) -> String {
 
 /// Returns the query for the spans of an endpoint. Stored spans have their original names.
 fn spans_of(service: &str, endpoint: &EndpointSummary) -> String {
-    let mut conditions = vec![format!("resource.service.name = {}", quoted(service))];
+    let mut conditions = vec![of_service(service)];
     if !endpoint.kind.is_empty() {
         conditions.push(format!("kind = {}", kind(endpoint)));
     }

@@ -108,13 +108,17 @@ impl Instance {
         }
         // A new service always brings new keys, so other pushes need no second pass over their resources.
         if read.has_new_keys {
-            self.activity.namespaces.learn(&push.request);
+            self.activity
+                .namespaces
+                .learn(&push.request, config.separate_namespaces);
         }
-        let resources = otlp::Request::new(&push.request).resource_spans();
-        let names = resources
-            .map_while(Result::ok)
-            .filter_map(processors::labels::environment_of);
-        self.activity.seen_environments.sample(names, now_ms);
+        let mixed = &self.activity.mixed_names;
+        mixed.sample(
+            &push.request,
+            processors::labels::environment_of,
+            config,
+            now_ms,
+        );
         if let Some(stored) = read.stored_spans() {
             read.ledger[ProcessorKind::LocalBlocks] = stored.store(|summary| {
                 self.span_store.as_ref().is_some_and(|store| {

@@ -128,7 +128,8 @@ impl ServiceGraphs {
             ..self.rules.labelling.limits
         };
         let mut writer = LabelWriter::new(labels, limits);
-        writer.value(SERVICE, values.in_resource(self.service_name))?;
+        self.service_name
+            .write_label(SERVICE, values, &mut writer)?;
         if let Some(name) = self.rules.labelling.environment.of(values) {
             writer.text(ENVIRONMENT, &name);
         }
@@ -173,7 +174,8 @@ impl ServiceGraphs {
             }
         }
         if let Some(targets) = targets.filter(|_| self.rules.count_unpaired) {
-            targets.write_labels(self.peers.default_port(values), labels);
+            let namespace = self.service_name.namespace(values);
+            targets.write_labels(self.peers.default_port(values), namespace, labels);
         }
         Ok(())
     }

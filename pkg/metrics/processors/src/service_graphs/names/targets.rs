@@ -5,7 +5,7 @@
 
 use model::{LabelSet, LabelSetBuf};
 use otlp::AnyValue;
-use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64, xxh3_64_with_seed};
 
 use super::address::{Address, origin};
 use super::peer_names::{first, is_generated, text_of};
@@ -18,6 +18,8 @@ use crate::service_graphs::{DATABASE, PEER};
 /// `server.address`.
 const ADDRESSES: [&str; 2] = ["target.address", "target.address.2"];
 const RPC_SERVICE: &str = "target.rpc";
+/// The namespace of the caller, with `separate_namespaces`.
+const NAMESPACE: &str = "target.namespace";
 
 /// The attributes that say what a client span has called.
 #[derive(Clone, Debug)]
@@ -144,18 +146,24 @@ impl RawTargets<'_> {
     }
 
     /// Adds the targets to the labels of a half-edge. `default_port` is that of the protocol.
-    pub(crate) fn write_labels(self, default_port: Option<u16>, labels: &mut LabelSetBuf) {
+    pub(crate) fn write_labels(
+        self,
+        default_port: Option<u16>,
+        namespace: Option<&[u8]>,
+        labels: &mut LabelSetBuf,
+    ) {
         for (label, mut address) in ADDRESSES.into_iter().zip(self.addresses()) {
             address.port = address.port.or(default_port);
             labels.push(label, &address.to_string());
         }
         labels.push(RPC_SERVICE, &self.rpc_service());
+        labels.push(NAMESPACE, &text_of(namespace.map(AnyValue::String)));
     }
 }
 
 /// Returns whether a label of a half-edge is a target. No series has it.
 pub(crate) fn is_target_label(name: &str) -> bool {
-    ADDRESSES.contains(&name) || name == RPC_SERVICE
+    ADDRESSES.contains(&name) || name == RPC_SERVICE || name == NAMESPACE
 }
 
 impl Targets {
@@ -173,6 +181,15 @@ impl Targets {
             }
         } else {
             targets.add_ids(&addresses, rpc, peer, service);
+            // A short host name such as `api` can lead to another service in each namespace.
+            if let Some(namespace) = labels.get(NAMESPACE)
+                && addresses.iter().all(|it| !it.host.contains('.'))
+            {
+                for ids in [&mut targets.taught, &mut targets.sought] {
+                    let own = |id: &u64| xxh3_64_with_seed(namespace.as_bytes(), *id);
+                    *ids = ids.iter().map(own).chain(ids.iter().copied()).collect();
+                }
+            }
         }
         let of_address = addresses.first().map(Address::node_name);
         let names = [peer, of_address.as_deref(), rpc].into_iter().flatten();

@@ -55,11 +55,8 @@ impl ServiceGraphs {
             (Role::Server, true) => "consumer: the called side of an edge",
             (Role::Internal, _) => "internal or none: a side of an edge to or from another service",
         })];
-        if let Some(name) = values.in_resource(self.service_name) {
-            rules.push(Rule::new(
-                "resource service.name",
-                format!("is {}", shown(name)),
-            ));
+        if let Some(name) = self.service_name.shown(values) {
+            rules.push(Rule::new("resource service.name", format!("is {name}")));
         }
         let policies = &settings.filter_policies;
         rules.extend(self.filter.explain(policies, span, values));

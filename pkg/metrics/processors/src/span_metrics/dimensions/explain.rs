@@ -41,7 +41,7 @@ impl Dimensions {
         };
         let intrinsic = &self.intrinsic;
         if intrinsic.service {
-            let name = values.in_resource(self.service_name).map(shown);
+            let name = self.service_name.shown(values);
             add(
                 "resource service.name".to_owned(),
                 &self.service_label,

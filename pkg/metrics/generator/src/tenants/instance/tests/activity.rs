@@ -1,6 +1,7 @@
 //! The activity and the problems that `diagnostics` finds in the series of a real instance.
 
 mod environments;
+mod namespaces;
 mod outside_caller;
 mod requests;
 mod shared_gateway;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 pub(super) use api::requests::REQUESTS;
 use api::services::ServicesResponse;
 use traceql::results::{FoundSpan, SearchResult};
-use ui::prepared_queries::{attribute, escaped, quoted};
+use ui::prepared_queries::{attribute, escaped, of_other_services, of_service, quoted};
 
 use super::super::query_results::text_of;
 use super::groups::{Group, total};
@@ -59,7 +59,7 @@ impl Spans {
         let condition = if service.is_empty() {
             "true".to_owned()
         } else {
-            format!("{SERVICE} = {}", quoted(service))
+            of_service(service)
         };
         Self {
             relation: String::new(),
@@ -96,7 +96,7 @@ impl Spans {
         };
         Self {
             // Behind a gateway, other services have the same address.
-            relation: format!("{{ kind = server && {SERVICE} != {} }} !< ", quoted(node)),
+            relation: format!("{{ kind = server && {} }} !< ", of_other_services(node)),
             condition: format!("kind != server && kind != consumer && {target}"),
         }
     }

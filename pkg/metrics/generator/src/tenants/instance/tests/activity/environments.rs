@@ -96,7 +96,7 @@ impl Tenant {
         }
     }
 
-    fn load_activity(&self, saved: &[u8]) {
+    pub(super) fn load_activity(&self, saved: &[u8]) {
         let (aggregator, now_ms) = (self.instance.aggregator(), self.clock.unix_millis());
         let activity = &self.instance.activity;
         activity.restart(aggregator.series(), now_ms);
@@ -205,7 +205,7 @@ fn silent_production_is_a_problem_or_else_there_is_a_hint() {
     assert_eq!(verdict.mixed_environments, NAMES);
     let verdict = separate.instance.activity(None).verdict;
     assert_eq!(
-        (verdict.state, verdict.environment_hint()),
+        (verdict.state, verdict.hints().next()),
         (State::Problems, None)
     );
     assert_eq!(verdict.problems[0].kind, ProblemKind::Silent);

@@ -103,13 +103,6 @@ impl Tenant {
         named.retain(|(service, _)| !service.is_empty());
         named
     }
-
-    fn reload_activity(&self) {
-        let (aggregator, now_ms) = (self.instance.aggregator(), self.clock.unix_millis());
-        let (activity, saved) = (&self.instance.activity, self.instance.activity.export());
-        activity.restart(aggregator.series(), now_ms);
-        activity.read(&*saved, aggregator.series(), now_ms).unwrap();
-    }
 }
 
 fn named(all: &[(&str, &str)]) -> Named {
@@ -136,7 +129,7 @@ fn forall_faults_behind_a_shared_gateway_only_the_broken_service_is_named() {
         assert_eq!(tenant.serve(5, (gateway, healthy)), named(&[]), "{case}");
         let mut got = tenant.serve(2, (gateway, broken));
         if random.random_bool(0.5) {
-            tenant.reload_activity();
+            tenant.load_activity(&tenant.instance.activity.export());
         }
         got.extend(tenant.serve(random.random_range(1..14), (gateway, broken)));
         let problems = tenant.instance.activity.last_verdict().problems;
