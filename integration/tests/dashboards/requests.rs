@@ -233,8 +233,7 @@ async fn check_rates(node: &Node, prometheus: &Prometheus, tenant: &str) -> anyh
             );
         }
         let p95 = (copied(2).await?, number("/service/requests/p95_seconds")?);
-        // The pages read native histograms in wider buckets.
-        ensure!((p95.0 / p95.1 - 1.0).abs() < 0.2, "{service}: {p95:?}");
+        ensure!((p95.0 / p95.1 - 1.0).abs() < 0.1, "{service}: {p95:?}");
     }
     has_rates(&rates, &FAILED.map(|(service, _)| (service, 1.0)))
 }

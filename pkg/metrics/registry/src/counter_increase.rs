@@ -5,26 +5,20 @@
 //! and [`Registry::increases`](crate::Registry::increases) compares it with the current counts.
 //! A label set that ends in between leaves its increase in the baseline.
 
+mod native;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use encoding::{Fields, put_number};
+use encoding::{Fields, put_number, put_varint};
 use model::LabelSet;
 use parking_lot::Mutex;
 use telemetry::Expected;
-use tenant_config::HistogramUnit;
 
-use crate::native_histogram::coarser;
-use crate::schema::{Column, NativeColumn, Schema, cells_at};
+use crate::schema::{Column, Schema, cells_at};
 use crate::slots::{Slot, SlotState};
 use crate::tables::{TableId, Tables};
 use crate::walk::Walk;
-
-/// Native histograms are compared in buckets that grow by the square root of 2. The first bucket
-/// ends at 2^-10 s, and the last but one at 2^6 s.
-const FIRST_HALF_OCTAVE: i32 = -20;
-/// The number of those buckets.
-const HALF_OCTAVES: usize = 34;
 
 /// The size of the ended label sets from which a baseline keeps no further ones of a table, in bytes. A lower limit
 /// must not turn a flood of series into copies of their labels.
@@ -63,7 +57,8 @@ struct EndedLabelSet {
     labels: Box<[u8]>,
     is_overflow: bool,
     started_ms: i64,
-    increase: Box<[f64]>,
+    /// The counts, encoded by [`put_counts`].
+    increase: Box<[u8]>,
 }
 
 /// The increase of one label set since a baseline.
@@ -80,22 +75,17 @@ pub struct Increase<'a> {
 }
 
 /// Returns how many numbers a column takes: one for a counter, and for a histogram one for each
-/// bucket plus the sum.
+/// bucket plus the sum. A native one also has the width of its buckets.
 fn width(column: &Column) -> usize {
     match (&column.native, column.le.len()) {
         (None, 0) => 1,
-        (Some(_), 0) => HALF_OCTAVES + 1,
+        (Some(_), 0) => native::NUMBERS,
         (_, buckets) => buckets + 1,
     }
 }
 
-/// Returns the bucket at which the comparison of a native histogram starts, in the unit of its values.
-fn first_half_octave(column: &Column) -> i32 {
-    // A second has about 2^10 milliseconds.
-    match column.metric.unit == HistogramUnit::Milliseconds.name() {
-        true => FIRST_HALF_OCTAVE + 20,
-        false => FIRST_HALF_OCTAVE,
-    }
+fn is_only_native(column: &Column) -> bool {
+    column.native.is_some() && column.le.is_empty()
 }
 
 impl Baseline {
@@ -156,9 +146,7 @@ impl Baseline {
                     read_counts(slot, &table.schema, &mut of_slot);
                     let start = copy.numbers.len();
                     copy.starts.push(start);
-                    for count in &of_slot {
-                        put_number(&mut copy.numbers, *count);
-                    }
+                    put_counts(&mut copy.numbers, &of_slot);
                 }
             }
             // Shrinking can copy the numbers, which pushes need not wait for.
@@ -178,26 +166,30 @@ impl Baseline {
         mut visit: impl FnMut(Increase<'_>),
     ) {
         let shared = self.copy_of(id);
-        let mut counts = Vec::new();
+        let (mut counts, mut before) = (Vec::new(), Vec::new());
         let mut walk = Walk::new(tables, id.index);
         while let Some((table, numbers)) = walk.next_live_slots() {
             let copy = shared.map(Mutex::lock);
             // In the same step as their slots, so that a label set that ends during the walk counts once.
             if let Some(copy) = &copy {
                 for (_, ended) in copy.ended.range((numbers.start, 0)..(numbers.end, 0)) {
+                    let length = table.schema.columns().iter().map(width).sum();
+                    take_counts(Fields::new(&ended.increase), length, &mut counts);
                     visit(Increase {
                         labels: LabelSet::from_canonical(&ended.labels),
                         is_overflow: ended.is_overflow,
                         started_ms: ended.started_ms,
                         schema: &table.schema,
-                        counts: &ended.increase,
+                        counts: &counts,
                     });
                 }
             }
             for slot in table.slots.active(numbers) {
                 read_counts(slot, &table.schema, &mut counts);
                 match &copy {
-                    Some(copy) => copy.subtract_from(&mut counts, slot.number),
+                    Some(copy) => {
+                        copy.subtract_from(&mut counts, slot.number, &table.schema, &mut before)
+                    }
                     None if slot.head.started_ms > self.at_ms => {}
                     None => counts.fill(0.0),
                 }
@@ -224,7 +216,7 @@ impl BaselineCopies {
         let mut counts = Vec::new();
         for copy in self.0.iter().filter_map(Weak::upgrade) {
             read_counts(slot, schema, &mut counts);
-            copy.lock().note_end(slot, &mut counts);
+            copy.lock().note_end(slot, schema, &mut counts);
         }
     }
 }
@@ -234,39 +226,61 @@ impl BaselineTable {
         self.numbers.capacity() + self.starts.capacity() * size_of::<usize>()
     }
 
-    fn note_end(&mut self, slot: Slot<'_>, counts: &mut [f64]) {
+    fn note_end(&mut self, slot: Slot<'_>, schema: &Schema, counts: &mut [f64]) {
         let number = slot.number as usize;
         // The copy is in progress and has not reached the slot, so this end is before the baseline.
         if (self.starts.len()..self.slots).contains(&number) {
             return;
         }
-        self.subtract_from(counts, slot.number);
+        self.subtract_from(counts, slot.number, schema, &mut Vec::new());
         // The next label set in this slot starts at 0.
         if let Some(start) = self.starts.get_mut(number) {
             *start = NO_NUMBERS;
         }
-        if self.ended_bytes < MAX_ENDED_BYTES && counts.iter().any(|count| *count > 0.0) {
+        let row = Increase {
+            labels: slot.labels(),
+            is_overflow: slot.head.is_overflow,
+            started_ms: slot.head.started_ms,
+            schema,
+            counts,
+        };
+        let has_counted = (0..schema.columns().len()).any(|metric| row.count(metric) > 0.0);
+        if self.ended_bytes < MAX_ENDED_BYTES && has_counted {
+            let mut increase = Vec::new();
+            put_counts(&mut increase, counts);
             let ended = EndedLabelSet {
                 labels: slot.labels().as_bytes().into(),
                 is_overflow: slot.head.is_overflow,
                 started_ms: slot.head.started_ms,
-                increase: Box::from(&*counts),
+                increase: increase.into(),
             };
             // The nodes of the tree are about half full.
             self.ended_bytes += 2 * size_of::<((u32, usize), EndedLabelSet)>()
                 + ended.labels.len()
-                + size_of_val(counts);
+                + ended.increase.len();
             self.ended.insert((slot.number, self.ended.len()), ended);
         }
     }
 
-    /// Turns the counts of a slot into their increase since the copy.
-    fn subtract_from(&self, counts: &mut [f64], slot: u32) {
-        if let Some(mut before) = self.numbers_from(slot) {
-            for count in counts {
-                // A count is lower than before if it was reset.
-                *count = before.number().map_or(0.0, |old| (*count - old).max(0.0));
+    /// Turns the counts of a slot into their increase since the copy. `before` is a buffer.
+    fn subtract_from(&self, counts: &mut [f64], slot: u32, schema: &Schema, before: &mut Vec<f64>) {
+        let Some(fields) = self.numbers_from(slot) else {
+            return;
+        };
+        take_counts(fields, counts.len(), before);
+        let mut start = 0;
+        for column in schema.columns() {
+            let cells = start..start + width(column);
+            start = cells.end;
+            if is_only_native(column)
+                && let Some((now, before)) = counts.get(cells.clone()).zip(before.get_mut(cells))
+            {
+                native::align(before, now, column);
             }
+        }
+        for (count, old) in counts.iter_mut().zip(before) {
+            // A count is lower than before if it was reset.
+            *count = (*count - *old).max(0.0);
         }
     }
 
@@ -282,35 +296,36 @@ fn read_counts(slot: Slot<'_>, schema: &Schema, counts: &mut Vec<f64>) {
     counts.clear();
     for column in schema.columns() {
         match &column.native {
-            Some(native) if column.le.is_empty() => {
-                append_native(slot, native, first_half_octave(column), counts)
-            }
+            Some(own) if column.le.is_empty() => native::append(slot, own, column, counts),
             _ => counts.extend(cells_at(slot.row(), &column.plain_cells())),
         }
     }
 }
 
-fn append_native(slot: Slot<'_>, native: &NativeColumn, first: i32, counts: &mut Vec<f64>) {
-    let mut buckets = [0.0; HALF_OCTAVES];
-    let (histogram, occupied) = slot.native(native);
-    let schema = i32::from(histogram.schema(native.buckets));
-    for (key, count) in occupied {
-        // In schema 1, buckets grow by the square root of 2.
-        let half_octave = match schema - 1 {
-            finer @ 0.. => coarser(key, finer as u8),
-            wider => key.saturating_mul(1 << -wider),
-        };
-        let place = half_octave.saturating_sub(first);
-        let place = place.clamp(0, HALF_OCTAVES as i32 - 1) as usize;
-        if let Some(bucket) = buckets.get_mut(place).expected() {
-            *bucket += count;
+/// Appends counts without loss. A zero is followed by the number of further ones, because most buckets are empty.
+fn put_counts(out: &mut Vec<u8>, counts: &[f64]) {
+    for run in counts.chunk_by(|a, b| *a == 0.0 && *b == 0.0) {
+        let count = run.first().copied().unwrap_or_default();
+        put_number(out, count);
+        if count == 0.0 {
+            put_varint(out, run.len() as u64 - 1);
         }
     }
-    if let Some([sum, zero_count]) = cells_at(slot.row(), &native.cells).first_chunk().expected() {
-        buckets[0] += zero_count;
-        counts.extend(buckets);
-        counts.push(*sum);
+}
+
+/// Replaces `counts` by the first `length` that [`put_counts`] has appended.
+fn take_counts(mut fields: Fields<'_>, length: usize, counts: &mut Vec<f64>) {
+    counts.clear();
+    while counts.len() < length
+        && let Some(count) = fields.number().ok().expected()
+    {
+        let further = match count == 0.0 {
+            true => fields.index().ok().expected().unwrap_or_default(),
+            false => 0,
+        };
+        counts.resize(counts.len() + 1 + further, count);
     }
+    counts.resize(length, 0.0);
 }
 
 impl<'a> Increase<'a> {
@@ -325,36 +340,46 @@ impl<'a> Increase<'a> {
         self.split(metric).1
     }
 
-    /// Returns the buckets of a histogram, lowest first: the upper bound and the number of
-    /// observations. The last bound is infinite.
+    /// Returns the buckets of a histogram, lowest first: the upper bound and the number of observations. The last
+    /// bound is infinite. Of a native histogram, the empty buckets in a row are joined.
     pub fn buckets(&self, metric: usize) -> impl Iterator<Item = (f64, f64)> + 'a {
-        let column = self.schema.columns().get(metric);
+        self.buckets_in(metric, false)
+    }
+
+    /// Returns the same, but divides wide native buckets evenly. Linear interpolation in the parts comes close to the
+    /// exponential one of Prometheus.
+    pub fn narrow_buckets(&self, metric: usize) -> impl Iterator<Item = (f64, f64)> + 'a {
+        self.buckets_in(metric, true)
+    }
+
+    fn buckets_in(&self, metric: usize, is_narrow: bool) -> impl Iterator<Item = (f64, f64)> + 'a {
+        let (column, counts) = (self.schema.columns().get(metric), self.split(metric).0);
+        let native = column.filter(|it| is_only_native(it));
         let bounds = column.and_then(|column| column.metric.kind.bounds());
-        let counts = self.split(metric).0.iter().copied().enumerate();
-        let first = column.map_or(FIRST_HALF_OCTAVE, first_half_octave);
-        let last = counts.len().saturating_sub(1);
-        counts.map(move |(place, count)| {
-            let bound = match bounds {
-                _ if place == last => f64::INFINITY,
-                Some(bounds) => bounds.get(place).copied().unwrap_or(f64::INFINITY),
-                None => (f64::from(place as i32 + first) / 2.0).exp2(),
-            };
-            (bound, count)
-        })
+        let bounds = bounds.unwrap_or_default().iter().copied();
+        let classic = bounds.chain([f64::INFINITY]).zip(counts.iter().copied());
+        let classic = native.is_none().then_some(classic);
+        let native = native.map(|it| native::buckets(self.numbers(metric), it, is_narrow));
+        classic
+            .into_iter()
+            .flatten()
+            .chain(native.into_iter().flatten())
     }
 
     /// Returns the counts of a metric and, for a histogram, its sum.
     fn split(&self, metric: usize) -> (&'a [f64], f64) {
+        match (self.schema.columns().get(metric), self.numbers(metric)) {
+            (Some(column), [_step, counts @ .., sum]) if is_only_native(column) => (counts, *sum),
+            (Some(column), [counts @ .., sum]) if column.is_histogram() => (counts, *sum),
+            (_, numbers) => (numbers, 0.0),
+        }
+    }
+
+    fn numbers(&self, metric: usize) -> &'a [f64] {
         let columns = self.schema.columns();
         let start = columns.iter().take(metric).map(width).sum::<usize>();
-        let Some(column) = columns.get(metric) else {
-            return (&[], 0.0);
-        };
-        let numbers = cells_at(self.counts, &(start..start + width(column)));
-        match numbers.split_last() {
-            Some((sum, counts)) if column.is_histogram() => (counts, *sum),
-            _ => (numbers, 0.0),
-        }
+        let end = start + columns.get(metric).map_or(0, width);
+        cells_at(self.counts, &(start..end))
     }
 }
 

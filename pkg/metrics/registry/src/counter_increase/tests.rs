@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::{Exemplar, HistogramSample, LabelSet, Point, SampleSink, Series};
@@ -124,7 +124,7 @@ fn table_without_a_baseline_counts_only_later_label_sets() {
 }
 
 #[test]
-fn native_histograms_have_buckets_that_grow_by_the_square_root_of_two() {
+fn native_histograms_are_read_from_a_millisecond_to_a_minute() {
     for (factor, unit, second) in [
         (1.1, "seconds", 1.0),
         (2.0, "seconds", 1.0),
@@ -145,7 +145,7 @@ fn native_histograms_have_buckets_that_grow_by_the_square_root_of_two() {
             metric("latency", MetricKind::NativeHistogram { buckets }),
         ]));
         let mark = registry.baseline(&[&table], 0);
-        for seconds in [0.0, 0.9, 1e6] {
+        for seconds in [0.0, 0.95, 1e6] {
             push(&registry, &table, 10, "a", seconds * second);
         }
         let mut found = Vec::new();
@@ -180,7 +180,72 @@ fn ended_label_sets_are_limited_in_bytes_and_do_not_add_to_the_size() {
     assert_eq!(baseline.size(), 0);
 }
 
+fn native_table(registry: &Registry, buckets: NativeBuckets) -> TableId {
+    let metric = |name: &str, kind| Metric {
+        name: name.to_owned(),
+        help: "help",
+        unit: "seconds",
+        kind,
+        sparse: false,
+    };
+    registry.add_table(Schema::new([
+        metric("calls_total", MetricKind::Counter),
+        metric("latency", MetricKind::NativeHistogram { buckets }),
+    ]))
+}
+
+/// Returns `histogram_quantile` of Prometheus for a native histogram of some values: exponential within a bucket.
+fn exponential_quantile(values: &[f64], schema: i32, quantile: f64) -> f64 {
+    let per_octave = f64::from(schema).exp2();
+    let mut keys = Vec::from_iter(values.iter().map(|it| (it.log2() * per_octave).ceil()));
+    keys.sort_by(f64::total_cmp);
+    let rank = quantile * keys.len() as f64;
+    let key = keys[rank.ceil() as usize - 1];
+    let [below, to] = [key - 1.0, key].map(|end| keys.partition_point(|it| *it <= end) as f64);
+    ((key - 1.0 + (rank - below) / (to - below)) / per_octave).exp2()
+}
+
 proptest! {
+    /// forall durations and schemas, also if the buckets widen after the baseline: linear interpolation in the narrow
+    /// buckets is within 10 % of Prometheus, and nothing from before the baseline is counted.
+    #[test]
+    fn quantiles_of_native_histograms_are_close_to_those_of_prometheus(
+        powers in prop::collection::vec(-7.9..3.9_f64, 2..40),
+        (earlier, most_buckets) in (0_usize..20, 8_u32..40),
+        initial_schema in -1..7_i32,
+        quantile in 0.01..0.999_f64,
+    ) {
+        let values = Vec::from_iter(powers.iter().map(|it| it.exp2()));
+        let (before, after) = values.split_at(earlier.min(values.len() - 1));
+        let factor = f64::from(-initial_schema).exp2().exp2() * 1.000_1;
+        let registry = Registry::new(Limits::default(), 1);
+        let table = native_table(&registry, NativeBuckets::new(factor, most_buckets, Duration::MAX));
+        before.iter().for_each(|value| push(&registry, &table, 10, "a", *value));
+        let mark = registry.baseline(&[&table], 20);
+        after.iter().for_each(|value| push(&registry, &table, 30, "a", *value));
+        let fits = |schema: &i32| {
+            let key = |power: &f64| (power * f64::from(*schema).exp2()).ceil() as i32;
+            BTreeSet::from_iter(powers.iter().map(key)).len() <= most_buckets as usize
+        };
+        let schema = (-4..=initial_schema).rev().find(fits).unwrap();
+        let (mut narrow, mut counts) = (Vec::new(), [0.0; 3]);
+        registry.increases(&table, &mark, 40, |row| {
+            narrow = row.narrow_buckets(1).collect();
+            counts = [row.count(1), row.buckets(1).map(|it| it.1).sum(), narrow.iter().map(|it| it.1).sum()];
+        });
+        prop_assert_eq!(counts, [after.len() as f64; 3]);
+        let (mut lower, mut rank) = (0.0, quantile * after.len() as f64);
+        for (upper, count) in narrow {
+            if rank <= count {
+                lower += (upper - lower) * rank / count;
+                break;
+            }
+            (lower, rank) = (upper, rank - count);
+        }
+        let want = exponential_quantile(after, schema, quantile);
+        prop_assert!((lower / want - 1.0).abs() < 0.1, "{lower} instead of {want}");
+    }
+
     /// forall spans of any scale, and ends of series between them: the increases are those of the spans after the baseline.
     #[test]
     fn increase_is_exact_at_any_scale(

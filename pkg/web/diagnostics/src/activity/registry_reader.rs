@@ -110,7 +110,7 @@ impl SpanColumns {
 
 /// Adds a histogram that has `per_second` units in a second.
 fn add_durations(requests: &mut Requests, row: &Increase<'_>, histogram: usize, per_second: f64) {
-    for (bound, count) in row.buckets(histogram) {
+    for (bound, count) in row.narrow_buckets(histogram) {
         requests.durations.add(bound / per_second, count);
     }
     requests.durations.add_sum(row.sum(histogram) / per_second);
