@@ -242,11 +242,27 @@ pub struct ServiceResponse {
     pub has_target_info: bool,
     /// Recent traces, failed ones first, then the slowest.
     pub traces: Vec<TraceSummary>,
+    /// Present if the edges to it have calls or failures that its requests lack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discrepancy: Option<Discrepancy>,
     /// A PromQL query for each chart.
     pub queries: Vec<PromqlQuery>,
     /// Nodes of the cluster whose spans are not included.
     #[serde(default)]
     pub missing: Vec<MissingNode>,
+}
+
+/// A lasting difference between the calls that a service has answered and its requests, in all environments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Discrepancy {
+    /// Whether the numbers count only failed calls and failed requests.
+    pub is_of_failures: bool,
+    /// The time that the numbers cover, in seconds.
+    pub period_seconds: f64,
+    /// The number of calls from other services.
+    pub calls: f64,
+    /// The number of requests.
+    pub requests: f64,
 }
 
 /// One operation of a service.

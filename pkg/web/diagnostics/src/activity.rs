@@ -5,6 +5,7 @@
 //! copy of them ([`Baseline`]). There are two copies, and the newer one is replaced every 30 s.
 //! A third one is replaced with each verdict. Pushes only add to the [`SpanTallies`].
 
+mod discrepancies;
 mod edge_failures;
 mod environments;
 mod hours;
@@ -35,6 +36,7 @@ pub use self::report::{
     Requests, ServiceActivity, ServiceDetail, SpanMetricNames, TraceActivity,
 };
 
+use self::discrepancies::Discrepancies;
 use self::environments::{Environments, is_call_of, is_in};
 use self::hours::Hours;
 pub use self::mixed_names::MixedNames;
@@ -109,6 +111,7 @@ struct Recorded {
     /// Whether spans may be waiting in Kafka, as of the last collection.
     lacks_records: bool,
     operations: Operations,
+    discrepancies: Discrepancies,
     /// The size of the tallies at the last verdict, in bytes.
     tally_bytes: usize,
     /// The part of [`Memory::used`] that this tenant takes, in bytes.
@@ -328,7 +331,8 @@ impl Activity {
             detail,
             now_ms,
         );
-        if detail.is_some() {
+        if let Some(detail) = &mut report.detail {
+            detail.discrepancy = recorded.discrepancies.of(&detail.name, now_ms);
             recorded.record_traces(source, now_ms);
         }
         let hours = match environment {
@@ -357,6 +361,7 @@ impl Recorded {
             (self.hours, self.detector, self.environments) = Default::default();
             self.has_namespaces = source.config.separate_namespaces;
         }
+        self.discrepancies = Discrepancies::default();
         tallies.allow(source.registry.active().series as usize);
         let newer = source.registry.baseline(&tables(source), now_ms);
         self.baselines = Some(Baselines {
@@ -451,7 +456,9 @@ impl Recorded {
             read_report(source, known, &baselines.newer, environment, None, now_ms)
         };
         let verdict = self.environments.verdict(&self.detector, None);
-        self.hours.add(&read(None, &verdict), since_ms);
+        let all = read(None, &verdict);
+        self.hours.add(&all, since_ms);
+        self.discrepancies.add(&all, source);
         for (name, environment) in &mut self.environments.by_name {
             let report = read(Some(name), environment.detector.verdict());
             environment.hours.add(&report, since_ms);
@@ -482,6 +489,7 @@ impl Recorded {
         baselines
             + self.detector.size()
             + self.operations.size()
+            + self.discrepancies.size()
             + self.tally_bytes
             + self.hours.size()
             + self.environments.size()

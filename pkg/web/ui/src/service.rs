@@ -5,7 +5,8 @@ mod endpoints;
 use std::iter;
 
 use api::services::{
-    EdgeSummary, NodeKind, PromqlQuery, RequestStats, ServiceResponse, TraceSummary, Unconnected,
+    Discrepancy, EdgeSummary, NodeKind, PromqlQuery, RequestStats, ServiceResponse, TraceSummary,
+    Unconnected,
 };
 use maud::{Markup, html};
 
@@ -13,7 +14,7 @@ use crate::chart::Chart;
 use crate::elements::{
     copied, kind, name, partial_notice, quantile_cells, request_heads, shown, time_of_day,
 };
-use crate::format::{duration, error_ratio, percent, period, quantile, rate};
+use crate::format::{counted, duration, error_ratio, percent, period, quantile, rate};
 use crate::frame::{ASK_OPERATOR, Frame, NOT_IN_PLAN, Page, SpanAccess};
 use crate::health::Health;
 use crate::prepared_queries::{errors_of, slow_requests_of};
@@ -42,6 +43,7 @@ pub fn page(frame: &Frame, response: &ServiceResponse) -> String {
                 a href=(frame.link(Page::Map.path()).with("focus", &response.service.name)) { "Show on the map" }
             }
         }
+        div #discrepancy data-live { @if let Some(found) = response.discrepancy { (discrepancy(frame, found)) } }
         div #charts .charts data-live { (charts(response)) }
         (queries(&response.queries))
         div #calls .columns data-live { (calls(frame, response)) }
@@ -59,6 +61,37 @@ pub fn page(frame: &Frame, response: &ServiceResponse) -> String {
     let title = shown(response.service.name.trim());
     let title: String = title.chars().take(80).collect();
     frame.page(Page::Services, &title, Some(REFRESH_SECONDS), &content)
+}
+
+/// Renders the warning that the charts lack what the callers show, and how to find the reason.
+fn discrepancy(frame: &Frame, found: Discrepancy) -> Markup {
+    let (heading, call, request, causes) = match found.is_of_failures {
+        true => (
+            "Its callers see failures that its requests lack.",
+            "failed call",
+            "failed request",
+            "Its spans may not record the failures, or the callers give up before it answers.",
+        ),
+        false => (
+            "It answers more calls than it has requests.",
+            "call",
+            "request",
+            "Its spans may look like parts of other requests.",
+        ),
+    };
+    let [calls, requests] = [(found.calls, call), (found.requests, request)]
+        .map(|(count, noun)| counted(count.round() as u64, noun));
+    html! {
+        p.notice.wait {
+            strong { (heading) } " In the last " (period(found.period_seconds))
+            @if frame.environment.is_some() { " and in all environments" }
+            ", it had " (calls) " from other services, but " (requests) ". "
+            "These charts, and alerts on its requests, miss the rest. " (causes)
+            " To see how they are counted, save such a trace as OTLP JSON and run "
+            code { "spanmillctl trace-span FILE" } ". The rules are in "
+            code { "docs/reference/request-metrics.md" } "."
+        }
+    }
 }
 
 fn charts(response: &ServiceResponse) -> Markup {

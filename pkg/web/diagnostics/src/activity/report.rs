@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use api::problems::{ProblemKind, State, Verdict};
-use api::services::{NodeKind, TimeRejections};
+use api::services::{Discrepancy, NodeKind, TimeRejections};
 use serde::{Deserialize, Serialize};
 use tenant_config::{HistogramUnit, SpanMetricsConfig};
 
@@ -149,6 +149,9 @@ pub struct ServiceDetail {
     pub instances: Vec<InstanceActivity>,
     /// Recent traces of failed and slow requests.
     pub traces: Vec<TraceActivity>,
+    /// What its edges have and its requests lack. Nodes of 0.3.0 do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discrepancy: Option<Discrepancy>,
 }
 
 /// The spans of a service with one name and kind.
@@ -247,7 +250,7 @@ impl Durations {
         self.sum += other.sum;
     }
 
-    fn count(&self) -> f64 {
+    pub(super) fn count(&self) -> f64 {
         self.buckets.iter().map(|(_, count)| count).sum::<f64>() + self.above
     }
 
@@ -425,6 +428,7 @@ impl ServiceDetail {
         self.instances.sort();
         self.instances.dedup();
         self.traces.extend(other.traces);
+        self.discrepancy = self.discrepancy.or(other.discrepancy);
     }
 }
 

@@ -114,6 +114,7 @@ pub(super) fn service(
         service,
         endpoints,
         left_out: detail.left_out,
+        discrepancy: detail.discrepancy,
         callers: edges_with(|edge| &edge.server),
         callees: edges_with(|edge| &edge.client),
         instances: instances

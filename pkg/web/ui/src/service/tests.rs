@@ -74,3 +74,28 @@ fn database_has_callers_and_no_endpoints() {
         "{page}"
     );
 }
+
+#[test]
+fn discrepancy_has_its_numbers_and_says_what_to_do() {
+    let mut response = sample_response();
+    assert!(!page(&Frame::default(), &response).contains("trace-span"));
+    for (is_of_failures, want) in [
+        (false, "40 calls from other services, but 1 request."),
+        (
+            true,
+            "40 failed calls from other services, but 1 failed request.",
+        ),
+    ] {
+        response.discrepancy = Some(Discrepancy {
+            is_of_failures,
+            period_seconds: 90.0,
+            calls: 39.9,
+            requests: 1.0,
+        });
+        let page = page(&Frame::default(), &response);
+        assert!(
+            page.contains(want) && page.contains("spanmillctl trace-span"),
+            "{page}"
+        );
+    }
+}

@@ -1,5 +1,6 @@
 //! The activity and the problems that `diagnostics` finds in the series of a real instance.
 
+mod discrepancies;
 mod environments;
 mod namespaces;
 mod outside_caller;
