@@ -458,7 +458,9 @@ impl Recorded {
         let verdict = self.environments.verdict(&self.detector, None);
         let all = read(None, &verdict);
         self.hours.add(&all, since_ms);
-        self.discrepancies.add(&all, source);
+        // During a problem, the failures of edges include answers such as 404.
+        let excused = (!verdict.problems.is_empty()).then(|| read(None, &Verdict::default()));
+        self.discrepancies.add(&excused.unwrap_or(all), source);
         for (name, environment) in &mut self.environments.by_name {
             let report = read(Some(name), environment.detector.verdict());
             environment.hours.add(&report, since_ms);

@@ -88,7 +88,7 @@ fn discrepancy(frame: &Frame, found: Discrepancy) -> Markup {
             ", it had " (calls) " from other services, but " (requests) ". "
             "These charts, and alerts on its requests, miss the rest. " (causes)
             " To see how they are counted, save such a trace as OTLP JSON and run "
-            code { "spanmillctl trace-span FILE" } ". The rules are in "
+            code { "spanmillctl trace-span --live FILE" } ". The rules are in "
             code { "docs/reference/request-metrics.md" } "."
         }
     }

@@ -19,6 +19,8 @@ const MATCHING_SHARE: f64 = 2.0 / 3.0;
 const USUAL_FAILURES: f64 = 0.05;
 /// The number of periods from which a difference is shown.
 const MIN_PERIODS: u32 = 3;
+/// That number for failures among answers such as 404. Their share is an estimate, in which an outage fades slowly.
+const MIN_ESTIMATED_PERIODS: u32 = 10;
 /// The number of missing requests or failures from which it is shown.
 const MIN_MISSING: f64 = 5.0;
 /// The time for which it is kept without further calls, in milliseconds.
@@ -33,8 +35,20 @@ pub(super) struct Discrepancies([HashMap<Box<str>, Streak>; 2]);
 struct Streak {
     sum: Discrepancy,
     periods: u32,
+    /// The number of periods from which it is shown.
+    min_periods: u32,
     /// The end of the last one with calls, in milliseconds since the Unix epoch.
     until_ms: i64,
+}
+
+/// The calls from other services that a service has answered in a second.
+#[derive(Clone, Copy, Debug, Default)]
+struct Answered {
+    calls: f64,
+    /// The fewest of them that can have failed.
+    failed: f64,
+    /// Whether answers such as 404 were taken out of those.
+    is_estimated: bool,
 }
 
 impl Discrepancies {
@@ -55,16 +69,29 @@ impl Discrepancies {
             .iter()
             .filter(|it| it.kind == NodeKind::Service)
         {
-            let [calls, failed] = answered.get(&*service.name).copied().unwrap_or_default();
+            let Answered {
+                calls,
+                failed,
+                is_estimated,
+            } = answered.get(&*service.name).copied().unwrap_or_default();
             let requests = &service.requests;
             let rates = [
-                (calls, requests.per_second, 0.0),
-                (failed, requests.errors_per_second, USUAL_FAILURES * calls),
+                (calls, requests.per_second, 0.0, false),
+                (
+                    failed,
+                    requests.errors_per_second,
+                    USUAL_FAILURES * calls,
+                    is_estimated,
+                ),
             ];
-            for (streaks, (called, handled, usual)) in self.0.iter_mut().zip(rates) {
+            for (streaks, (called, handled, usual, is_estimated)) in self.0.iter_mut().zip(rates) {
                 if handled < MATCHING_SHARE * called && called - handled > usual {
                     let streak = streaks.entry(service.name.as_str().into()).or_default();
                     streak.add(called, handled, report);
+                    streak.min_periods = match is_estimated {
+                        true => MIN_ESTIMATED_PERIODS,
+                        false => streak.min_periods.max(MIN_PERIODS),
+                    };
                 } else if calls + handled > 0.0 {
                     streaks.remove(service.name.as_str());
                 }
@@ -81,7 +108,8 @@ impl Discrepancies {
         let mut kinds = self.0.iter().zip([false, true]);
         kinds.find_map(|(streaks, is_of_failures)| {
             let streak @ Streak { sum, periods, .. } = streaks.get(service)?;
-            let is_clear = *periods >= MIN_PERIODS && sum.calls - sum.requests >= MIN_MISSING;
+            let is_clear =
+                *periods >= streak.min_periods && sum.calls - sum.requests >= MIN_MISSING;
             (is_clear && streak.is_current(now_ms)).then_some(Discrepancy {
                 is_of_failures,
                 ..*sum
@@ -114,18 +142,18 @@ impl Streak {
     }
 }
 
-/// Returns the calls that each service has answered in a second, and the fewest of them that can have failed. Messages
-/// are left out, because one request can handle a batch.
-fn answered_calls(report: &ActivityReport) -> HashMap<&str, [f64; 2]> {
-    let mut all = HashMap::<&str, [f64; 2]>::new();
+/// Returns the calls to each service. Messages are left out, because one request can handle a batch.
+fn answered_calls(report: &ActivityReport) -> HashMap<&str, Answered> {
+    let mut all = HashMap::<&str, Answered>::new();
     let edges = report.edges.iter();
     for edge in edges.filter(|it| it.connection_type.is_empty() && it.client != it.server) {
-        let [calls, failed] = all.entry(&edge.server).or_default();
+        let sum = all.entry(&edge.server).or_default();
         // Only a call with a server span has a duration.
         let answered = edge.requests.durations.count();
         let unanswered = (edge.requests.per_second - answered).max(0.0);
-        *calls += answered;
-        *failed += (edge.requests.errors_per_second - unanswered).max(0.0);
+        sum.calls += answered;
+        sum.is_estimated |= edge.requests.differs_from_status;
+        sum.failed += (edge.requests.errors_per_second - unanswered).max(0.0);
     }
     all
 }
@@ -148,7 +176,6 @@ fn are_comparable(source: TenantSeries<'_>) -> bool {
         && own.enable_tracestate_span_multiplier == graphs.enable_tracestate_span_multiplier
         && own.relabel_configs.is_empty()
         && graphs.relabel_configs.is_empty()
-        // With these, an edge can have a duration without a server span.
-        && !graphs.pair_any_span_kind
+        // With both, an edge can have a duration without a server span.
         && !(graphs.observe_absent_side && graphs.count_unpaired_calls)
 }

@@ -86,7 +86,7 @@ fn forall_ordinary_traffic_there_is_no_discrepancy() {
         Call::NotFound,
         Call::Unanswered,
     ];
-    for seed in fixtures::default_seeds(0..8) {
+    for seed in fixtures::simulation_seeds(0..16).unwrap() {
         let mut random = StdRng::seed_from_u64(seed);
         let source = [Processor::Requests, Processor::SpanMetrics][seed as usize % 2];
         let mut tenant = Tenant::with_config(ActivityMemory::new(1 << 24), config(source));
@@ -111,9 +111,9 @@ fn failures_that_only_callers_see_are_reported_while_they_last() {
             Call::Failure,
             Call::HiddenFailure,
             Call::HiddenFailure,
-            Call::Success,
+            Call::NotFound,
         ];
-        let found = (0..12)
+        let found = (0..24)
             .map(|_| tenant.pay(&calls))
             .last()
             .flatten()
