@@ -82,14 +82,17 @@ fn discrepancy(frame: &Frame, found: Discrepancy) -> Markup {
     let [calls, requests] = [(found.calls, call), (found.requests, request)]
         .map(|(count, noun)| counted(count.round() as u64, noun));
     html! {
-        p.notice.wait {
-            strong { (heading) } " In the last " (period(found.period_seconds))
-            @if frame.environment.is_some() { " and in all environments" }
-            ", it had " (calls) " from other services, but " (requests) ". "
-            "These charts, and alerts on its requests, miss the rest. " (causes)
-            " To see how they are counted, save such a trace as OTLP JSON and run "
-            code { "spanmillctl trace-span --live FILE" } ". The rules are in "
-            code { "docs/reference/request-metrics.md" } "."
+        div.notice.wait.discrepancy {
+            p { strong { (heading) } " The charts below and alerts on its requests miss them." }
+            p {
+                "In the last " (period(found.period_seconds))
+                @if frame.environment.is_some() { " and in all environments" }
+                ", it had " (calls) " from other services, but " (requests) ". " (causes)
+            }
+            p {
+                "To see how a trace is counted, save it as OTLP JSON and run " code { "spanmillctl trace-span --live FILE" }
+                ". The rules are in " code { "docs/reference/request-metrics.md" } "."
+            }
         }
     }
 }
