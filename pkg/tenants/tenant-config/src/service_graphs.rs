@@ -16,12 +16,14 @@ const FAST_BUCKETS: [f64; 5] = [0.002, 0.005, 0.01, 0.025, 0.05];
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ServiceGraphsConfig {
-    /// How long one side of a request waits for the span of the other side. Default: 10s.
+    /// How long one side of a request waits for the span of the other side. The processor `requests` waits as long
+    /// for the spans of a trace. Default: 10s.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
     pub wait: Duration,
     /// Maximum number of spans that wait for their counterpart. Further spans are dropped and
-    /// counted. Each takes about 130 bytes of memory. Default: 1,000,000 (Tempo: 10,000).
+    /// counted. Each takes about 130 bytes of memory. The processor `requests` keeps up to a quarter as many
+    /// spans, and at least 16,384. Default: 1,000,000 (Tempo: 10,000).
     pub max_items: u64,
     /// Accepted for compatibility; one timer expires all edges. Has no effect.
     pub workers: u64,

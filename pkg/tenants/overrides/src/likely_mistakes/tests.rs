@@ -312,6 +312,7 @@ fn settings_that_another_one_makes_useless_are_named() {
         processor: {host_info: {metric_name: a}} => host_info: has no effect until metrics_generator.processors has host-info
         processor: {host_info: {metric_name: traces_host_info}, local_blocks: }
         processors: [span-metrics-count], processor: {span_metrics: {dimensions: [a]}}
+        processors: [requests], processor: {service_graphs: {wait: 20s}}
         processors: [], processor: {span_metrics: {dimensions: [a]}}
         processors: [problems] => processors: has problems, which finds none without requests, span-metrics or service-graphs
         processor: {span_metrics: {events: {dimensions: [a]}}} => dimensions: has no effect without events.enabled: true

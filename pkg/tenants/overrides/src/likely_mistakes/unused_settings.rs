@@ -126,10 +126,15 @@ impl Linter<'_> {
         for processor in ProcessorKind::all() {
             let name = processor.name();
             let path = format!("metrics_generator.processor.{}", name.replace('-', "_"));
-            // Requests can take the weights of span metrics, even while those are off.
-            let lends_weights = path == SPAN_METRICS && on.has_kind(ProcessorKind::Requests);
+            // Requests use some settings of other processors, even while those are off.
+            let of_requests: &[&str] = match processor {
+                _ if !on.has_kind(ProcessorKind::Requests) => &[],
+                ProcessorKind::SpanMetrics => &WEIGHTS,
+                ProcessorKind::ServiceGraphs => &["wait", "max_items"],
+                _ => &[],
+            };
             let is_unused = |(key, setting): &(&str, Setting<'_>)| {
-                !(lends_weights && WEIGHTS.contains(key)) && self.is_changed(setting)
+                !of_requests.contains(key) && self.is_changed(setting)
             };
             if let Some(block) = self.get(&path)
                 && !on.has_kind(processor)
