@@ -113,17 +113,10 @@ fn failures_that_only_callers_see_are_reported_while_they_last() {
             Call::HiddenFailure,
             Call::NotFound,
         ];
-        let found = (0..24)
-            .map(|_| tenant.pay(&calls))
-            .last()
-            .flatten()
-            .unwrap();
+        let found = (0..24).fold(None, |_, _| tenant.pay(&calls)).unwrap();
         assert!(found.is_of_failures, "{found:?}");
         assert_eq!((found.calls / found.requests).round(), 3.0, "{found:?}");
-        assert_eq!(
-            (0..4).map(|_| tenant.pay(&[Call::Success])).last(),
-            Some(None)
-        );
+        assert_eq!((0..4).fold(None, |_, _| tenant.pay(&[Call::Success])), None);
     }
 }
 
