@@ -30,6 +30,8 @@ pub mod span_reading;
 mod span_status;
 pub mod time_slack;
 
+use std::sync::Arc;
+
 use api::processors::ProcessorKind;
 use otlp::Span;
 use patterns::FilterPattern;

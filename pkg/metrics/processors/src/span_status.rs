@@ -216,12 +216,6 @@ impl SpanStatus {
         self.code == STATUS_ERROR
     }
 
-    /// Returns whether the span has an HTTP status code.
-    #[inline]
-    pub(crate) fn is_http(self) -> bool {
-        self.http != HttpClass::Unknown
-    }
-
     /// Returns whether its side of a call has failed. A status takes precedence over attributes.
     #[inline]
     pub(crate) fn is_failed_call(self) -> bool {
