@@ -50,6 +50,8 @@ pub(crate) struct SpanStatus {
     pub(crate) response: Response,
     /// Whether it has failed in a way that the service graph does not read, such as by a gRPC code.
     pub(crate) is_hidden_from_edges: bool,
+    /// Whether a rule of the tenant has decided.
+    pub(crate) is_ruled: bool,
     is_failed: bool,
     is_http: bool,
     is_upgraded: bool,
@@ -266,7 +268,7 @@ impl SpanStatus {
         } else if !is_failed && (self.is_failed || self.response.is_error()) {
             self.response = Response::Refusal;
         }
-        self.is_failed = is_failed;
+        (self.is_failed, self.is_ruled) = (is_failed, true);
     }
 }
 

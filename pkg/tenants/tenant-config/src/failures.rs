@@ -72,8 +72,9 @@ impl FailuresConfig {
             written.collect()
         };
         Conditions {
-            included: fitting(&self.include),
+            // These take precedence, so they get their room first.
             excluded: fitting(&self.exclude),
+            included: fitting(&self.include),
             ..Conditions::default()
         }
     }

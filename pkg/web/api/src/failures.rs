@@ -55,8 +55,9 @@ const OUTCOMES: [&str; 5] = [
     "SERVER_ERROR",
 ];
 
-/// The values of `error.type` that mean no error. Micrometer writes `none` for each tag without a value.
-const NO_ERROR_TYPES: [&str; 2] = ["", "none"];
+/// The values of `error.type` that mean no error. Micrometer writes `none` for each tag without a value. Java's
+/// instrumentation of WebClient writes `cancelled` for a call whose caller no longer needs it.
+const NO_ERROR_TYPES: [&str; 3] = ["", "none", "cancelled"];
 
 /// The status codes of gRPC, in the order of their numbers. The conventions say which are errors of the server:
 /// <https://opentelemetry.io/docs/specs/semconv/rpc/grpc/>.

@@ -211,6 +211,9 @@ impl Matcher<'_> {
         if is_counted && !outer.span.has(flag::COUNTED) {
             // The outer span is late.
             outer.span.flags |= flag::COUNTED;
+            outer
+                .span
+                .set_if(flag::EXCUSED, names_it && inner.has(flag::EXCUSED));
             (outer.counted_in, outer.span.weight) = (counted_in, inner.weight);
             left = outer.candidate.take();
         }
@@ -314,6 +317,7 @@ fn count(node: &mut Node, decisions: &mut Decisions) {
         return;
     };
     node.span.flags |= flag::COUNTED;
+    node.span.set_if(flag::EXCUSED, candidate.is_excused);
     match candidate
         .series
         .as_ref()
@@ -345,7 +349,11 @@ fn has_own_failure(span: &SpanFacts) -> bool {
 /// Returns whether an inner span names the request of `outer` better than the one that does so far.
 fn is_better_name(inner: &Candidate, own: &Candidate, outer: &SpanFacts, purpose: Purpose) -> bool {
     // Span metrics show a failure only in the series of the span that has it.
-    if purpose == Purpose::Shares && inner.is_failed != own.is_failed {
+    if purpose == Purpose::Shares
+        && inner.is_failed != own.is_failed
+        && !inner.is_excused
+        && !own.is_excused
+    {
         return inner.is_failed && outer.is_failed_request();
     }
     let [inner_rank, own_rank] =

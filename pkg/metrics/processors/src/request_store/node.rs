@@ -43,6 +43,11 @@ pub(crate) mod flag {
     pub(crate) const COUNTED: u32 = 1 << 18;
     /// The failure of its request was counted.
     pub(crate) const FAILURE_COUNTED: u32 = 1 << 19;
+
+    /// A rule of the tenant fails it, or a server span inside it.
+    pub(crate) const FAILED_BY_RULE: u32 = 1 << 20;
+    /// A rule of the tenant says that it has not failed, or the span that names its request.
+    pub(crate) const EXCUSED: u32 = 1 << 21;
 }
 
 /// The part that a span can play in a request. The numbers are saved.
@@ -110,6 +115,8 @@ pub(super) struct Candidate {
     /// Its index in its push.
     pub(super) source: u32,
     pub(super) is_failed: bool,
+    /// Whether a rule of the tenant says that it has not failed.
+    pub(super) is_excused: bool,
     /// Whether the ledger of this process has received the span.
     pub(super) is_in_ledger: bool,
 }
@@ -158,13 +165,13 @@ impl SpanFacts {
             (true, false) => flag::FAILED_INSIDE,
             (false, _) => 0,
         };
-        own | self.flags & flag::ANY_FAILED_INSIDE & !self.overruled()
+        own | self.flags & (flag::FAILED_BY_RULE | flag::ANY_FAILED_INSIDE & !self.overruled())
     }
 
     /// Returns whether the request has failed, if this is its outermost span.
     pub(super) fn is_failed_request(&self) -> bool {
         match self.role {
-            Role::Server => self.failures() != 0,
+            Role::Server => self.failures() != 0 && !self.has(flag::EXCUSED),
             _ => self.has(flag::FAILED),
         }
     }
@@ -223,6 +230,7 @@ impl Candidate {
             },
             source: source as u32,
             is_failed: span.has(flag::FAILED),
+            is_excused: span.has(flag::EXCUSED),
             is_in_ledger: true,
         }
     }

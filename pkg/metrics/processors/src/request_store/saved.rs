@@ -30,6 +30,7 @@ const END: u8 = 4;
 const DECIDED: u8 = 0;
 const WAITING: u8 = 1;
 const WAITING_FAILED: u8 = 2;
+const WAITING_EXCUSED: u8 = 3;
 
 /// The size at which a message of a transfer ends, in bytes.
 const TRANSFER_BYTES: usize = 256 << 10;
@@ -230,10 +231,10 @@ impl<'a> Writer<'a> {
             match &node.candidate {
                 None => out.push(DECIDED),
                 Some(candidate) => {
-                    out.push(if candidate.is_failed {
-                        WAITING_FAILED
-                    } else {
-                        WAITING
+                    out.push(match (candidate.is_failed, candidate.is_excused) {
+                        (true, _) => WAITING_FAILED,
+                        (false, true) => WAITING_EXCUSED,
+                        (false, false) => WAITING,
                     });
                     put_varint(out, named);
                     put_varint(out, candidate.rank.into());
@@ -325,6 +326,7 @@ fn read_node(
             rank: fields.small()?,
             source: 0,
             is_failed: state == WAITING_FAILED,
+            is_excused: state == WAITING_EXCUSED,
             is_in_ledger: false,
         });
     }

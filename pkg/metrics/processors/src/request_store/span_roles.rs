@@ -34,12 +34,14 @@ const BARE_POLL: &[u8] = b"recv";
 
 /// The attributes that show that an internal root span is no job. All but the last name a peer. Next.js sets the
 /// last one on the spans that load its modules.
-const KEYS_OF_NO_JOB: [&[u8]; 9] = [
+const KEYS_OF_NO_JOB: [&[u8]; 11] = [
     b"server.address",
     b"network.peer.address",
     b"net.peer.name",
     b"net.peer.ip",
     b"peer.service",
+    b"service.peer.name",
+    b"server.service.name",
     b"db.system.name",
     b"db.system",
     b"dns.question.name",
@@ -80,6 +82,7 @@ pub(crate) struct ClassifiedSpan {
     pub(crate) class: SpanClass,
     pub(crate) role: Role,
     is_http: bool,
+    is_ruled: bool,
 }
 
 impl SpanClassifier {
@@ -135,6 +138,7 @@ impl SpanClassifier {
             },
             role,
             is_http: status.is_http(),
+            is_ruled: status.is_ruled,
         }
     }
 
@@ -174,6 +178,7 @@ impl ClassifiedSpan {
         },
         role: Role::Internal,
         is_http: false,
+        is_ruled: false,
     };
 
     /// Returns what the store needs to know about the span, with the weight 1.
@@ -193,6 +198,8 @@ impl ClassifiedSpan {
         if self.role.may_count() {
             let (class, parent) = (self.class, Parent::declared_by(span));
             facts.set_if(flag::FAILED, class.is_failed);
+            facts.set_if(flag::FAILED_BY_RULE, self.is_ruled && class.is_failed);
+            facts.set_if(flag::EXCUSED, self.is_ruled && !class.is_failed);
             facts.set_if(flag::HTTP, self.is_http);
             facts.set_if(flag::HIDDEN_FROM_EDGES, class.is_hidden_from_edges);
             facts.set_if(flag::REFUSAL, class.response == Response::Refusal);

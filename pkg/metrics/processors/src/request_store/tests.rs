@@ -67,12 +67,12 @@ prop_compose! {
     fn sent_span(kinds: &'static [Kind])(
         (kind, parent) in (select(kinds), any::<Index>()),
         (is_local, is_excluded) in (prop::bool::weighted(0.85), prop::bool::weighted(0.1)),
-        answer in select(&[Answer::Success, Answer::Success, Answer::Failure, Answer::Refusal, Answer::Upgrade]),
+        answer in select(&[Answer::Success, Answer::Success, Answer::Success, Answer::Failure, Answer::Failure, Answer::Refusal, Answer::Upgrade, Answer::FailedByRule, Answer::Excused]),
         (weight, start_ms, duration_ms) in (1..3_u8, 0..4_u64, 2..5_u64),
         (push, place, flags) in (0..WAIT * PUSHES_PER_SECOND, any::<u8>(), select(&FLAGS)),
     ) -> (Sent, Index, bool) {
         let answer = match (answer, kind) {
-            (Answer::Failure, _) | (_, HTTP | ROUTE) | (Answer::Refusal, RPC | PLAIN) => answer,
+            (Answer::Failure, _) | (_, HTTP | ROUTE) | (Answer::Refusal | Answer::FailedByRule | Answer::Excused, RPC | PLAIN) => answer,
             _ => Answer::Success,
         };
         let span = TraceSpan { answer, is_excluded, weight, start_ms, duration_ms, ..span(kind, Parent::None) };
@@ -179,13 +179,17 @@ proptest! {
         prop_assert!(generators.stores.iter().all(|it| it.items() == 0 && it.size() == 0));
     }
 
-    /// Without its parent, only its flags tell a job from a step, so they are right here.
+    /// Without its parent, only its flags tell a job from a step, so they are right here. The tenant excludes
+    /// and excuses nothing.
     #[test]
     fn forall_sizes_of_the_store_a_failed_trace_has_a_failed_request(mut trace in trace(), room in 0..4_usize) {
         for index in 0..trace.len() {
             let span = trace[index].0.clone();
             let is_remote = matches!(span.parent, Parent::Span(it) if trace[it].0.service != span.service || trace[it].0.kind == Kind::Producer);
             (trace[index].0.is_excluded, trace[index].3) = (false, FLAGS[1 + usize::from(is_remote)]);
+            if span.answer == Answer::Excused {
+                trace[index].0.answer = Answer::Refusal;
+            }
         }
         let (mut generators, traces) = (Generators::new(), [trace]);
         generators.rules().max_spans = room;

@@ -48,16 +48,18 @@ impl Generators {
             processors: [Processor::Requests].into(),
             ..TenantConfig::default()
         };
-        let exclude = PolicyMatch {
+        let has = |key: &str, value: &str| PolicyMatch {
             match_type: MatchType::Strict,
             attributes: vec![PolicyAttribute {
-                key: "span.url.path".to_owned(),
-                value: PolicyValue::Text("/health".to_owned()),
+                key: key.to_owned(),
+                value: PolicyValue::Text(value.to_owned()),
             }],
         };
+        config.failures.include = vec![has("span.answer", "FailedByRule")];
+        config.failures.exclude = vec![has("span.answer", "Excused")];
         config.processor.requests.span_multiplier_key = "one_of".to_owned();
         config.processor.requests.filter_policies = vec![FilterPolicy {
-            exclude: Some(exclude),
+            exclude: Some(has("span.url.path", "/health")),
             ..FilterPolicy::default()
         }];
         let (processors, registry) = (
@@ -255,8 +257,8 @@ pub(super) fn span_of(
         Kind::Server { is_http, .. } => {
             let [http, grpc] = match span.answer {
                 Answer::Success => ["200", "OK"],
-                Answer::Failure => ["500", "INTERNAL"],
-                Answer::Refusal => ["404", "NOT_FOUND"],
+                Answer::Failure | Answer::Excused => ["500", "INTERNAL"],
+                Answer::Refusal | Answer::FailedByRule => ["404", "NOT_FOUND"],
                 Answer::Upgrade => ["101", "OK"],
             };
             let code = match is_http {
@@ -273,6 +275,7 @@ pub(super) fn span_of(
         Kind::Producer => (kind::PRODUCER, Vec::new()),
     };
     attributes.extend(span.is_excluded.then(|| attribute("url.path", "/health")));
+    attributes.push(attribute("answer", &format!("{:?}", span.answer)));
     attributes.push(attribute("one_of", &span.weight.to_string()));
     let (parent, flags) = match span.parent {
         Parent::None => (0, flags),

@@ -28,6 +28,10 @@ pub(super) enum Answer {
     Refusal,
     /// 101, of an HTTP server.
     Upgrade,
+    /// 404 or `NOT_FOUND`, which a rule of the tenant fails.
+    FailedByRule,
+    /// A server error that a rule of the tenant excuses.
+    Excused,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +104,9 @@ impl Trace<'_> {
         };
         // The caller has got the outer one of two HTTP responses, and an answer such as 404 excuses all inside it.
         let overrules = |outer: usize, inner: usize| {
-            self.0[outer].answer == Answer::Refusal || is_http(outer) && is_http(inner)
+            self.0[inner].answer != Answer::FailedByRule
+                && (matches!(self.0[outer].answer, Answer::Refusal | Answer::Excused)
+                    || is_http(outer) && is_http(inner))
         };
         let shows = |it: &usize| {
             self.is_failed(*it)
@@ -116,7 +122,11 @@ impl Trace<'_> {
             .copied()
             .filter(|it| has_route(it) && !self.outer_servers(*it).iter().any(has_route));
         let named = routes.max_by_key(|it| (self.0[*it].duration_ms, self.order(*it)));
-        Some(self.request(span, named.unwrap_or(span), is_failed))
+        let named = named.unwrap_or(span);
+        let is_excused = [span, named]
+            .iter()
+            .any(|it| self.0[*it].answer == Answer::Excused);
+        Some(self.request(span, named, is_failed && !is_excused))
     }
 
     /// A message counts by the innermost span that processes it, or else by the one that has received it.
@@ -255,7 +265,7 @@ impl Trace<'_> {
     }
 
     fn is_failed(&self, span: usize) -> bool {
-        self.0[span].answer == Answer::Failure
+        matches!(self.0[span].answer, Answer::Failure | Answer::FailedByRule)
     }
 
     /// Returns an arbitrary but fixed order for spans that are equal otherwise: that of their encoded labels.
