@@ -7,7 +7,7 @@ use super::Input;
 use super::blame::CAUSE_SHARE;
 use super::signal::{Signal, Symptom};
 use super::silence::{expected, have_stopped, is_unbatched};
-use crate::counts::{Connection, Source, ratio};
+use crate::counts::{Connection, Counts, Source, ratio};
 
 /// The share of the excess of calls that other environments must explain.
 const EXPLAINED_SHARE: f32 = 1.0 - CAUSE_SHARE;
@@ -21,6 +21,12 @@ pub(crate) struct Balance {
     called: f32,
     /// The excess of those of its requests that callers in other environments may have sent.
     exported: f32,
+    /// The calls to it that have no server span.
+    unanswered: f32,
+    /// The usual requests that it lacks.
+    missing: f32,
+    /// The requests from other environments that it may lack during a pause, at the rate of its busy times.
+    paused: f32,
     are_calls_raised: bool,
     /// Whether its own requests have the symptom, or have stopped.
     is_affected: bool,
@@ -53,6 +59,9 @@ impl Balance {
         Self {
             called: now.min(earlier).max(0.0),
             exported: requests.map_or(0.0, |it| namesake.exported(it)),
+            unanswered: calls.iter().map(|it| unanswered(it)).sum(),
+            missing: requests.map_or(0.0, |it| (expected(it, input) - it.now.requests).max(0.0)),
+            paused: requests.map_or(0.0, |it| namesake.paused(it)),
             are_calls_raised: !calls.is_empty(),
             is_affected: own.any(|it| it.is_unusual(symptom) || it.is_unusual(Symptom::Delay))
                 || requests.is_some_and(|it| have_stopped(&[it], input)),
@@ -117,6 +126,15 @@ impl<'a> Namesake<'a> {
         now.max(usual).max(0.0)
     }
 
+    fn paused(&self, requests: &Signal<'_>) -> f32 {
+        if self.symptom == Symptom::Delay || requests.latest.requests > 0.0 {
+            return 0.0;
+        }
+        let usual = &requests.history.usual;
+        let foreign = self.uncalled(requests).min(expected(requests, self.input));
+        (foreign * ratio(usual.seconds, usual.busy_seconds) - requests.now.requests).max(0.0)
+    }
+
     fn exported(&self, requests: &Signal<'_>) -> f32 {
         let raised = self.raised(&self.endpoints);
         let (now, earlier) = self.excess(&raised);
@@ -140,6 +158,12 @@ impl<'a> Namesake<'a> {
     }
 }
 
+/// Returns the most calls without a server span that one of the two windows has.
+fn unanswered(call: &Signal<'_>) -> f32 {
+    let of = |counts: &Counts| counts.requests - counts.server.count;
+    f32::from(call.has_server()) * of(&call.now).max(of(&call.earlier)).max(0.0)
+}
+
 /// Returns the other environment in which a problem starts, if there is one.
 ///
 /// `own` has the balances of the short and the long scale, and `judged` those of the problem's scale. `former` is
@@ -158,6 +182,15 @@ pub(crate) fn locate<'n>(
         let largest = others.iter();
         let largest = largest.max_by(|a, b| a.1.exported.total_cmp(&b.1.exported));
         return largest.map(|(name, _)| *name);
+    }
+    // A quiet service is not known to have stopped. But calls that no other namesake lacks were meant for it.
+    let missing = judged.missing + others.iter().map(|(_, it)| it.missing).sum::<f32>();
+    let mut quiet = others.iter().filter(|(_, it)| {
+        let lost = it.paused.min(judged.unanswered - (missing - it.missing));
+        judged.called > 0.0 && lost >= EXPLAINED_SHARE * judged.called
+    });
+    if let (Some((name, _)), None) = (quiet.next(), quiet.next()) {
+        return Some(name);
     }
     // Hysteresis: a problem outlasts its evidence, and the usual requests of a stopped service fade.
     let [short, _] = own;

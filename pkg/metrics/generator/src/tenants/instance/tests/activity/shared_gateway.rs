@@ -86,9 +86,22 @@ impl Tenant {
     }
 
     /// Returns all that had a problem at any of the collections, or is listed as ended.
-    fn serve(&mut self, minutes: u64, (gateway, backends): Traffic<'_>) -> Named {
+    fn serve(&mut self, minutes: u64, traffic: Traffic<'_>) -> Named {
+        self.serve_intervals(4 * minutes, traffic)
+    }
+
+    /// Calls production steadily, and staging in 30 s of every two minutes.
+    fn serve_bursts(&mut self, rounds: u64, calls: u64, [prod, staging]: [Fault; 2]) -> Named {
+        let traffic = |calls| ("prod", [("prod", 30, prod), ("staging", calls, staging)]);
+        let parts = (0..rounds).flat_map(|_| [(2, calls), (6, 0)]);
+        parts
+            .flat_map(|(intervals, calls)| self.serve_intervals(intervals, traffic(calls)))
+            .collect()
+    }
+
+    fn serve_intervals(&mut self, intervals: u64, (gateway, backends): Traffic<'_>) -> Named {
         let mut named = Named::new();
-        for _ in 0..4 * minutes {
+        for _ in 0..intervals {
             for (environment, calls, fault) in backends {
                 (0..calls).for_each(|_| self.call_through(gateway, environment, fault));
             }
@@ -171,5 +184,29 @@ fn broken_staging_does_not_hide_a_fault_in_production() {
             named(&[("api", "prod"), ("api", "staging")]),
             "{fault:?}"
         );
+    }
+}
+
+#[test]
+fn outage_of_a_quiet_staging_is_not_one_of_production() {
+    for gateway in ["prod", ""] {
+        let traffic = |fault| (gateway, [("prod", 15, Fault::None), ("staging", 3, fault)]);
+        let mut tenant = tenant(Processor::Requests);
+        tenant.serve(10, traffic(Fault::None));
+        let got = tenant.serve(4, traffic(Fault::Down));
+        assert_eq!(got, named(&[("api", "staging")]), "{gateway:?}");
+    }
+}
+
+#[test]
+fn staging_with_bursts_explains_only_calls_that_production_does_not_lack() {
+    for (faults, calls, place) in [
+        ([Fault::None, Fault::Down], 20, "staging"),
+        ([Fault::Unreachable, Fault::None], 0, "prod"),
+    ] {
+        let mut tenant = tenant(Processor::Requests);
+        assert_eq!(tenant.serve_bursts(5, 20, [Fault::None; 2]), named(&[]));
+        let got = tenant.serve_bursts(2, calls, faults);
+        assert_eq!(got, named(&[("api", place)]), "{faults:?}");
     }
 }
