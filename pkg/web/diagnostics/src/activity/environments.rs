@@ -193,6 +193,15 @@ impl Environments {
         }
     }
 
+    /// Returns the problems that a detector has found in another environment; `None` if there are none.
+    pub(super) fn encode_foreign(&self, rest: &Detector) -> Option<Vec<u8>> {
+        let (mut out, mut has_any) = (Vec::new(), false);
+        for detector in self.by_name.values().map(|it| &it.detector).chain([rest]) {
+            has_any |= detector.encode_foreign(&mut out);
+        }
+        has_any.then_some(out)
+    }
+
     /// Reads what [`encode`](Self::encode) appended, up to the end.
     pub(super) fn decode(are_separate: bool, fields: &mut Fields<'_>) -> Result<Self, FieldError> {
         let mut by_name = BTreeMap::new();

@@ -64,11 +64,12 @@ impl Activity {
             let mut block = Vec::new();
             recorded.environments.encode(&mut block);
             blocks.push(block);
+            blocks.extend(recorded.environments.encode_foreign(&recorded.detector));
         } else {
             blocks.retain(|block| !block.is_empty());
         }
         drop(recorded);
-        // Version 0.1.0 reads only the first block, and 0.2.0 the first two.
+        // Version 0.1.0 reads only the first block, 0.2.0 the first two, and 0.3.0 the first three.
         for block in blocks {
             writer.write()?;
             writer.records = block;
@@ -101,10 +102,16 @@ impl Activity {
         let (detector, hours) = (Detector::decode(&mut fields)?, Hours::decode(&mut fields)?);
         reader.next_block(&mut block)?;
         let mut fields = Fields::new(&block);
-        let detector = detector.decode_rest(&mut fields)?;
+        let mut detector = detector.decode_rest(&mut fields)?;
         let operations = Operations::decode(&mut fields)?;
         let are_separate = reader.next_block(&mut block)?;
-        let environments = Environments::decode(are_separate, &mut Fields::new(&block))?;
+        let mut environments = Environments::decode(are_separate, &mut Fields::new(&block))?;
+        if reader.next_block(&mut block)? {
+            let mut fields = Fields::new(&block);
+            for (_, detector) in environments.detectors(&mut detector) {
+                detector.decode_foreign(&mut fields)?;
+            }
+        }
         let mut recorded = self.recorded.lock();
         (recorded.viewed_ms, recorded.detector, recorded.hours) = (viewed_ms, detector, hours);
         (recorded.operations, recorded.environments) = (operations, environments);

@@ -1,5 +1,7 @@
-//! The binary form of a detector, part of the file `activity` in docs/internals/formats.md. It has two parts,
-//! because 0.1.0 knows only the first.
+//! The binary form of a detector, part of the file `activity` in docs/internals/formats.md. It has three parts,
+//! because 0.1.0 knows only the first, and 0.3.0 the first two.
+
+use std::cmp::Reverse;
 
 use api::problems::{Problem, ProblemKind, State, Verdict};
 use encoding::{FieldError, Fields, put_bytes, put_signed, put_varint};
@@ -79,6 +81,23 @@ impl Detector {
         });
     }
 
+    /// Appends the third part: the problems that start in other environments. Returns whether there are any.
+    pub fn encode_foreign(&self, out: &mut Vec<u8>) -> bool {
+        let (verdict, mut has_any) = (&self.verdict, false);
+        for problems in [&verdict.problems, &verdict.notices, &verdict.ended] {
+            let foreign = problems
+                .iter()
+                .filter_map(|it| Some((it, it.environment.as_ref()?)));
+            let foreign = Vec::from_iter(foreign);
+            has_any |= !foreign.is_empty();
+            put_list(out, foreign.into_iter(), |out, (problem, environment)| {
+                put_problem(out, problem);
+                put_bytes(out, environment.as_bytes());
+            });
+        }
+        has_any
+    }
+
     /// Reads what [`encode`](Self::encode) appended.
     ///
     /// # Errors
@@ -142,10 +161,33 @@ impl Detector {
         })?;
         Ok(self)
     }
+
+    /// Adds what [`encode_foreign`](Self::encode_foreign) appended, after the other two parts.
+    ///
+    /// # Errors
+    ///
+    /// [`FieldError`].
+    pub fn decode_foreign(&mut self, fields: &mut Fields<'_>) -> Result<(), FieldError> {
+        let verdict = &mut self.verdict;
+        for problems in [
+            &mut verdict.problems,
+            &mut verdict.notices,
+            &mut verdict.ended,
+        ] {
+            problems.append(&mut list(fields, |fields| {
+                let mut problem = problem(fields)?;
+                problem.environment = Some(fields.text()?.to_owned());
+                Ok(problem)
+            })?);
+        }
+        verdict
+            .ended
+            .sort_by_key(|problem| Reverse(problem.until_ms));
+        Ok(())
+    }
 }
 
-/// Leaves out the problems of other environments, because the format cannot tell them apart. The next verdict restores
-/// the current ones from the findings.
+/// Leaves out the problems of other environments, because 0.3.0 would take them for the detector's own.
 fn put_own_problems(out: &mut Vec<u8>, problems: &[Problem]) {
     let own = Vec::from_iter(problems.iter().filter(|it| it.environment.is_none()));
     put_list(out, own.into_iter(), put_problem);

@@ -210,3 +210,30 @@ fn staging_with_bursts_explains_only_calls_that_production_does_not_lack() {
         assert_eq!(got, named(&[("api", place)]), "{faults:?}");
     }
 }
+
+#[test]
+fn problem_stays_in_its_environment_after_a_restart() {
+    let traffic = |calls, fault| {
+        (
+            "prod",
+            [("prod", 10, Fault::None), ("staging", calls, fault)],
+        )
+    };
+    let mut tenant = tenant(Processor::Requests);
+    tenant.serve(5, traffic(10, Fault::None));
+    tenant.serve(2, traffic(10, Fault::Down));
+    // With retries, the usual requests of staging explain too few calls, as they do after they have faded.
+    tenant.serve(2, traffic(50, Fault::Down));
+    let saved = tenant.instance.activity.export();
+    tenant.load_activity(&saved);
+    let got = tenant.serve(1, traffic(50, Fault::Down));
+    assert_eq!(got, named(&[("api", "staging")]));
+
+    let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "activity-with-fourth-block");
+    let kept = format.kept().unwrap_or_default().pop().map(|kept| kept.1);
+    tenant.load_activity(&kept.unwrap_or_else(|| saved.into()));
+    let mut problems = tenant.instance.activity.last_verdict().problems;
+    problems.retain(|it| it.service == "api");
+    assert_eq!(problems[0].environment.as_deref(), Some("staging"));
+    format.check(1, &tenant.instance.activity.export()).unwrap();
+}
