@@ -16,7 +16,7 @@ use crate::schema::{Column, MetricKind, Part, Schema};
 use crate::slots::{Slot, SlotState};
 use crate::snapshot::{self, SnapshotHeader, SnapshotStats};
 use crate::table::{Resolved, Table};
-use crate::tables::Tables;
+use crate::tables::{Tables, spans_of};
 use crate::walk::STEP_SLOTS;
 
 /// The outcome of adding increments.
@@ -174,6 +174,7 @@ impl Adder {
             false => table.resolve(labels, has_failures, limiter, now_ms),
         };
         let (Resolved::Slot(number) | Resolved::Overflow(number)) = resolved;
+        table.note_nameless(labels, number, spans_of(slot, source), limiter);
         if let Some(mut target) = common.add(slot, table, number, limiter, self.now_ms) {
             common.add_exemplars(slot, &mut target, self.sequence);
         }

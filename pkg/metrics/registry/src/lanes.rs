@@ -284,6 +284,7 @@ fn new_row(
             // The key is not cached, so the label set gets its own slot as soon as the limits have
             // room.
             tables.updates_overflowed += 1;
+            table.note_nameless(labels, slot, update.weight, &mut tables.limiter);
             applied.overflowed += u64::from(update.spans);
             Some(rows.overflow_row(slot, width))
         }

@@ -12,7 +12,7 @@ mod totals;
 use model::LabelSetBuf;
 use tenant_config::{LimiterType, TenantConfig};
 
-pub(crate) use self::environments::{EnvironmentUse, MainEnvironments};
+pub(crate) use self::environments::{EnvironmentUse, MainEnvironments, NamelessSpans};
 use self::label_limiter::LabelLimiter;
 pub use self::label_limiter::{LABEL_OVERFLOW, LabelStats};
 pub(crate) use self::reserve::{Claim, Class, Reserve};
@@ -91,6 +91,7 @@ pub(crate) struct Limiter {
     shares: Shares,
     totals: Totals,
     pub(crate) environments: MainEnvironments,
+    pub(crate) nameless: NamelessSpans,
     /// While there are overflow series, the ended series whose last values are still in scrapes.
     pub(crate) lingering: Counts,
     /// Whether label sets are being moved from one table to another. Then the shares of services do

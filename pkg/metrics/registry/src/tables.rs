@@ -9,7 +9,7 @@ use std::sync::Arc;
 use model::LabelSetBuf;
 use telemetry::Expected;
 
-pub(crate) use self::eviction::rank_environments;
+pub(crate) use self::eviction::{rank_environments, spans_of};
 use crate::limits::{Counts, Limiter, Limits, RegistryStats};
 use crate::schema::Schema;
 use crate::slots::Identity;

@@ -8,6 +8,9 @@ use super::{Counts, Total};
 /// The share of a tenant's spans from which an environment is a main one. The busiest one always is.
 const MAIN_SHARE: f64 = 0.1;
 
+/// The most environments whose nameless spans are counted. A count lacks at most a 33rd of all these spans.
+const MAX_NAMELESS: usize = 32;
+
 /// The main environments, as last measured. Without any, no environment is minor.
 #[derive(Debug, Default)]
 pub(crate) struct MainEnvironments {
@@ -26,6 +29,11 @@ pub(crate) struct EnvironmentUse {
     /// Whether each total has a slot. The booked room of one without is part of that of its label sets.
     totals: HashMap<Total, bool>,
 }
+
+/// A Misra-Gries summary of the recent spans that overflow slots have counted without their environment. Without it,
+/// a busy environment that begins at a full limit would stay minor, because no series shows its rate.
+#[derive(Debug, Default)]
+pub(crate) struct NamelessSpans(Vec<(u64, f64)>);
 
 impl MainEnvironments {
     pub(crate) fn is_minor(&self, environment: Option<u64>) -> bool {
@@ -83,5 +91,35 @@ impl EnvironmentUse {
             }
         }
         main
+    }
+}
+
+impl NamelessSpans {
+    pub(crate) fn add(&mut self, environment: u64, spans: f64) {
+        if let Some((_, count)) = self.0.iter_mut().find(|(key, _)| *key == environment) {
+            *count += spans;
+            return;
+        }
+        self.0.push((environment, spans));
+        if self.0.len() > MAX_NAMELESS {
+            let least = self.counts().map(|it| it.1).fold(spans, f64::min);
+            self.0.retain_mut(|(_, count)| {
+                *count -= least;
+                *count > 0.0
+            });
+        }
+    }
+
+    /// Multiplies all counts by a factor, and forgets those that are left with hardly a span.
+    pub(crate) fn decay(&mut self, factor: f64) {
+        self.0.retain_mut(|(_, count)| {
+            *count *= factor;
+            count.is_finite() && *count > 0.1
+        });
+    }
+
+    /// Returns the keys of the environments with their spans.
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (u64, f64)> {
+        self.0.iter().copied()
     }
 }

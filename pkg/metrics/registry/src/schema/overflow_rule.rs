@@ -186,6 +186,12 @@ impl OverflowRule {
         Some((&status.name, known.or(status.others.first())?))
     }
 
+    /// Returns whether a label set names all its services. An overflow slot that lacks one has the spans of all
+    /// environments.
+    pub(crate) fn has_services(&self, labels: LabelSet<'_>) -> bool {
+        self.services.iter().all(|it| labels.get(it).is_some())
+    }
+
     pub(crate) fn keeps_status(&self) -> bool {
         self.status.is_some()
     }

@@ -11,6 +11,7 @@ use telemetry::Expected;
 use super::{END_SOON_MS, Table};
 use crate::fingerprint::hash_label;
 use crate::limits::{Claim, Class, Counts, Limiter};
+use crate::schema::MetricKind;
 use crate::slots::{Slot, SlotState};
 
 /// The label of overflow series.
@@ -62,6 +63,25 @@ impl Table {
         self.overflows.buffer = buffer;
         // The last attempt is a shared slot, for which there is always room.
         number.expected().unwrap_or_default()
+    }
+
+    /// Notes the environment of a label set whose spans go to the slot `number`, if that slot does not keep it.
+    pub(crate) fn note_nameless(
+        &self,
+        labels: LabelSet<'_>,
+        number: u32,
+        spans: f64,
+        limiter: &mut Limiter,
+    ) {
+        let (rule, slot) = (&self.schema.overflow, self.slots.get(number));
+        if rule.environment.is_some()
+            && slot.is_some_and(|it| it.head.is_overflow && !rule.has_services(it.labels()))
+            && rule.has_services(labels)
+            && self.schema.metrics().any(|it| it.kind != MetricKind::Gauge)
+            && let Some(environment) = self.schema.environment(labels)
+        {
+            limiter.nameless.add(environment, spans);
+        }
     }
 
     /// Returns the slot for an overflow slot of a restored or replaced table. It has no place in the

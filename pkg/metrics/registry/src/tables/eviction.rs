@@ -190,11 +190,18 @@ impl Tables {
     pub(super) fn rank_environments_now(&mut self) {
         let mut used = EnvironmentUse::default();
         if self.limits_environments() {
+            self.measure_nameless(&mut used);
             for (_, table) in self.live() {
                 measure(&mut used, table, 0..table.slots.len(), self.collected_ms);
             }
         }
         self.limiter.environments = used.main_environments();
+    }
+
+    fn measure_nameless(&self, used: &mut EnvironmentUse) {
+        for (environment, spans) in self.limiter.nameless.counts() {
+            used.add(Some(environment), spans / LEAST_AGE_MS as f64, None, None);
+        }
     }
 
     /// Returns whether environments compete for a limit. Increments are too short-lived to tell which are busy.
@@ -209,10 +216,20 @@ impl Tables {
 
 /// Tells the limiter which environments are the main ones. `live` has the indexes of the live tables.
 pub(crate) fn rank_environments(tables: &Mutex<Tables>, live: &[usize], now_ms: i64) {
-    if !tables.lock().limits_environments() {
-        return;
-    }
     let mut used = EnvironmentUse::default();
+    {
+        let mut tables = tables.lock();
+        // This leaves the spans of `LEAST_AGE_MS`, so a burst counts as much as in a new label set.
+        let age_ms = now_ms.saturating_sub(tables.collected_ms).max(0) + LEAST_AGE_MS;
+        tables
+            .limiter
+            .nameless
+            .decay(LEAST_AGE_MS as f64 / age_ms as f64);
+        if !tables.limits_environments() {
+            return;
+        }
+        tables.measure_nameless(&mut used);
+    }
     for index in live {
         let mut walk = Walk::new(tables, *index);
         while let Some((table, numbers)) = walk.next_slots() {
@@ -226,10 +243,8 @@ pub(crate) fn rank_environments(tables: &Mutex<Tables>, live: &[usize], now_ms: 
 fn measure(used: &mut EnvironmentUse, table: &Table, numbers: Range<u32>, now_ms: i64) {
     let schema = &table.schema;
     for slot in table.slots.range(numbers) {
-        let (head, services) = (slot.head, &schema.overflow.services);
-        // An overflow slot that lacks a service has the spans of all environments.
-        let has_services = || services.iter().all(|it| slot.labels().get(it).is_some());
-        if head.is_in_use() && (!head.is_overflow || has_services()) {
+        let head = slot.head;
+        if head.is_in_use() && (!head.is_overflow || schema.overflow.has_services(slot.labels())) {
             used.add(
                 schema.environment(slot.labels()),
                 rate(slot, schema, now_ms.max(head.updated_ms)),
@@ -246,15 +261,26 @@ fn overflow_key(table: usize, charge: Charge) -> OverflowKey {
 
 /// Estimates the spans per millisecond of a label set, by its first metric.
 fn rate(slot: Slot<'_>, schema: &Schema, now_ms: i64) -> f64 {
+    if schema
+        .metrics()
+        .next()
+        .is_some_and(|it| it.kind == MetricKind::Gauge)
+    {
+        return GAUGE_RATE;
+    }
+    let age_ms = now_ms.saturating_sub(slot.head.started_ms).max(0) + LEAST_AGE_MS;
+    spans_of(slot, schema) / age_ms as f64
+}
+
+/// Returns the spans that the first metric of a label set has counted.
+pub(crate) fn spans_of(slot: Slot<'_>, schema: &Schema) -> f64 {
     let Some(column) = schema.columns().first() else {
         return 0.0;
     };
-    let count = match (cells_at(slot.row(), &column.plain_cells()), &column.native) {
-        _ if column.metric.kind == MetricKind::Gauge => return GAUGE_RATE,
+    match (cells_at(slot.row(), &column.plain_cells()), &column.native) {
         ([count], _) => *count,
         ([buckets @ .., _sum], _) => buckets.iter().sum(),
         ([], Some(native)) => slot.native(native).1.map(|(_, count)| count).sum(),
         ([], None) => 0.0,
-    };
-    count / (now_ms.saturating_sub(slot.head.started_ms).max(0) + LEAST_AGE_MS) as f64
+    }
 }

@@ -5,6 +5,7 @@ mod environments;
 mod namespaces;
 mod outside_caller;
 mod requests;
+mod series_limit;
 mod shared_gateway;
 
 use api::services::NodeKind;
