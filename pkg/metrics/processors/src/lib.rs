@@ -68,6 +68,7 @@ pub struct Processors {
     stores_spans: bool,
     /// Whether the verdict is written as a gauge.
     has_problems: bool,
+    has_namespaces: bool,
 }
 
 /// The tables that [`Processors`] have in a registry. A table is `None` if its metrics are off.
@@ -130,22 +131,27 @@ impl Processors {
             host_info,
             stores_spans: config.processors.contains(Processor::LocalBlocks),
             has_problems: config.processors.contains(Processor::Problems),
+            has_namespaces: config.separate_namespaces,
         }
     }
 
     /// Creates the tables. Those of `before` stay if their series stay the same, and are replaced
     /// or retired otherwise.
     pub fn tables(&self, registry: &Registry, before: &Tables, now_ms: i64) -> Tables {
-        let table = |schema: Option<Schema>, before: &Option<TableId>| match (schema, before) {
-            (Some(schema), Some(before)) if *before.schema() == schema => Some(before.clone()),
-            (Some(schema), Some(before)) => Some(registry.replace_table(before, schema, now_ms)),
-            (Some(schema), None) => Some(registry.resume_table(schema, now_ms)),
-            (None, Some(before)) => {
-                registry.retire_table(before);
-                None
-            }
-            (None, None) => None,
-        };
+        let named = |schema: Schema| schema.separating_namespaces(self.has_namespaces);
+        let table =
+            |schema: Option<Schema>, before: &Option<TableId>| match (schema.map(named), before) {
+                (Some(schema), Some(before)) if *before.schema() == schema => Some(before.clone()),
+                (Some(schema), Some(before)) => {
+                    Some(registry.replace_table(before, schema, now_ms))
+                }
+                (Some(schema), None) => Some(registry.resume_table(schema, now_ms)),
+                (None, Some(before)) => {
+                    registry.retire_table(before);
+                    None
+                }
+                (None, None) => None,
+            };
         let mut postponed = Vec::new();
         let mut fitting = |wanted: Schema| {
             let schema = registry.with_fitting_bounds(wanted.clone());

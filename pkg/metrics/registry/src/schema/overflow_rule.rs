@@ -12,6 +12,8 @@ use crate::limits::{Charge, Counts, ServiceKeys, Total};
 pub(crate) struct OverflowRule {
     /// The labels with the names of the services that share the limits, at most two.
     pub(crate) services: Vec<String>,
+    /// Whether these names have their namespace in all tables.
+    has_namespaces: bool,
     /// The labels with few values that are kept together with the names of services.
     pub(crate) kinds: Vec<String>,
     /// The one of `kinds` that names the environment.
@@ -46,6 +48,14 @@ impl Schema {
     #[must_use]
     pub fn shared_by_client_and_server(mut self, labels: [&str; 2]) -> Self {
         self.overflow.services = labels.map(str::to_owned).into();
+        self
+    }
+
+    /// Sets whether the names of services begin with their namespace, as the label `job` does. Then the whole name
+    /// selects the share. All tables of a registry need the same value.
+    #[must_use]
+    pub fn separating_namespaces(mut self, has_namespaces: bool) -> Self {
+        self.overflow.has_namespaces = has_namespaces && !self.overflow.services.is_empty();
         self
     }
 
@@ -96,9 +106,13 @@ impl Schema {
     /// the limits. All spans without a service count as one.
     pub(crate) fn services(&self, labels: LabelSet<'_>) -> ServiceKeys {
         let key = |name: &String| {
+            let name = labels.get(name).unwrap_or("");
+            if self.overflow.has_namespaces {
+                return hash_labels(name.as_bytes());
+            }
             // The label `job` has the namespace before the name. A name can have slashes, too, so only its last part
             // is the same in all tables.
-            let mut parts = labels.get(name).unwrap_or("").rsplit('/');
+            let mut parts = name.rsplit('/');
             hash_labels(parts.find(|it| !it.is_empty()).unwrap_or("").as_bytes())
         };
         let mut keys = self.overflow.services.iter().map(key);

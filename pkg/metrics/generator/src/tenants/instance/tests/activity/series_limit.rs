@@ -67,3 +67,12 @@ fn busy_environment_that_begins_at_a_full_limit_gets_its_totals_and_previews_do_
     let services = ["us", "eu", "pr99"].map(|it| tenant.values_of("service", ("environment", it)));
     assert_eq!(services, [100, 100, 0]);
 }
+
+#[test]
+fn flood_of_a_service_leaves_room_for_its_namesake_in_another_namespace() {
+    let tenant = tenant(2_000);
+    let place = api::namespaces::ATTRIBUTE;
+    tenant.send_names("api", (place, "shop"), &Vec::from_iter(0..200));
+    tenant.send_names("api", (place, "billing"), &[0, 1, 2]);
+    assert_eq!(tenant.values_of("span_name", ("service", "billing/api")), 3);
+}
