@@ -97,6 +97,11 @@ impl Discrepancies {
                 }
             }
         }
+        if !source.config.failures.exclude.is_empty() {
+            // Edges keep the failures that these rules excuse.
+            let [_, of_failures] = &mut self.0;
+            of_failures.clear();
+        }
         for streaks in &mut self.0 {
             streaks.retain(|_, streak| streak.is_current(report.until_ms));
             streaks.shrink_to_fit();

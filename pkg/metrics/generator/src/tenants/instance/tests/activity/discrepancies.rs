@@ -154,3 +154,14 @@ fn missing_requests_are_reported_unless_settings_explain_them() {
         assert_eq!(found, (case == "lost").then_some((false, true)), "{case}");
     }
 }
+
+#[test]
+fn failures_that_the_tenant_excuses_are_not_reported() {
+    let rule = r#"[{"match_type": "strict", "attributes": [{"key": "resource.service.name", "value": "bank"}]}]"#;
+    let mut config = config(Processor::Requests);
+    config.failures.exclude = serde_json::from_str(rule).unwrap();
+    let mut tenant = Tenant::with_config(ActivityMemory::new(1 << 24), config);
+    for _ in 0..24 {
+        assert_eq!(tenant.pay(&[Call::Success, Call::Failure]), None);
+    }
+}
