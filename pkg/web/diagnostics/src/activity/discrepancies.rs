@@ -173,10 +173,16 @@ fn are_comparable(source: TenantSeries<'_>) -> bool {
     };
     let columns = SpanColumns::of(table.schema(), &SpanMetricNames::of(own));
     let (graphs, labels) = (&processor.service_graphs, own.intrinsic_labels());
+    // A filter can remove a request by an inner server span, while the call is paired with the outer one.
+    let policies = own.filter_policies.iter();
+    let matches = policies.flat_map(|it| [&it.include, &it.include_any, &it.exclude]);
+    let mut attributes = matches.flatten().flat_map(|it| &it.attributes);
+    let reads_only_resources = attributes.all(|it| it.key.starts_with("resource."));
     columns.calls.or(columns.latency).is_some()
         && labels.service
         && (labels.status_code || columns.failed.is_some())
         && (own.filter_policies.is_empty() || own.filter_policies == graphs.filter_policies)
+        && reads_only_resources
         && own.span_multiplier_key == graphs.span_multiplier_key
         && own.enable_tracestate_span_multiplier == graphs.enable_tracestate_span_multiplier
         && own.relabel_configs.is_empty()

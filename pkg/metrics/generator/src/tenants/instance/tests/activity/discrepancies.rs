@@ -123,7 +123,8 @@ fn failures_that_only_callers_see_are_reported_while_they_last() {
 #[test]
 fn missing_requests_are_reported_unless_settings_explain_them() {
     let filter = r#"[{"exclude": {"match_type": "strict", "attributes": [{"key": "name", "value": "pay"}]}}]"#;
-    for case in ["lost", "filtered", "weighted"] {
+    let other = r#"[{"exclude": {"match_type": "strict", "attributes": [{"key": "resource.service.name", "value": "mail"}]}}]"#;
+    for case in ["lost", "lost beside a filter", "filtered", "weighted"] {
         let mut config = config(Processor::Requests);
         match case {
             "filtered" => {
@@ -132,6 +133,10 @@ fn missing_requests_are_reported_unless_settings_explain_them() {
             "weighted" => config.processor.service_graphs.span_multiplier_key = "rate".to_owned(),
             // Series with an invalid label are not counted.
             _ => config.processor.requests.dimensions = vec!["broken".to_owned()],
+        }
+        if case == "lost beside a filter" {
+            config.processor.requests.filter_policies = serde_json::from_str(other).unwrap();
+            config.processor.service_graphs.filter_policies = serde_json::from_str(other).unwrap();
         }
         let mut tenant = Tenant::with_config(ActivityMemory::new(1 << 24), config);
         for _ in 0..12 {
@@ -151,7 +156,11 @@ fn missing_requests_are_reported_unless_settings_explain_them() {
         let found = tenant
             .pay(&[])
             .map(|it| (it.is_of_failures, it.calls > 4.0 * it.requests));
-        assert_eq!(found, (case == "lost").then_some((false, true)), "{case}");
+        assert_eq!(
+            found,
+            case.starts_with("lost").then_some((false, true)),
+            "{case}"
+        );
     }
 }
 
@@ -163,5 +172,38 @@ fn failures_that_the_tenant_excuses_are_not_reported() {
     let mut tenant = Tenant::with_config(ActivityMemory::new(1 << 24), config);
     for _ in 0..24 {
         assert_eq!(tenant.pay(&[Call::Success, Call::Failure]), None);
+    }
+}
+
+#[test]
+fn requests_that_a_shared_filter_removes_by_an_inner_span_are_not_reported() {
+    let filter = r#"[{"exclude": {"match_type": "strict", "attributes": [{"key": "span.http.route", "value": "/health"}]}}]"#;
+    let mut config = config(Processor::Requests);
+    config.processor.requests.filter_policies = serde_json::from_str(filter).unwrap();
+    config.processor.service_graphs.filter_policies = serde_json::from_str(filter).unwrap();
+    let mut tenant = Tenant::with_config(ActivityMemory::new(1 << 24), config);
+    for _ in 0..12 {
+        for _ in 0..5 {
+            let [client, server] = tenant.pushes_of(Call::Success);
+            let mut request = ExportTraceServiceRequest::decode(&*server.request).unwrap();
+            let outer = request
+                .resource_spans
+                .remove(0)
+                .scope_spans
+                .remove(0)
+                .spans
+                .remove(0);
+            let inner = Span {
+                span_id: vec![3; 8],
+                parent_span_id: outer.span_id.clone(),
+                name: "GET /health".to_owned(),
+                attributes: key_values(&[("http.route", "/health")]),
+                ..outer.clone()
+            };
+            for push in [push_of([("bank", vec![inner, outer])]), client] {
+                tenant.instance.push(&push).unwrap();
+            }
+        }
+        assert_eq!(tenant.pay(&[Call::Success]), None);
     }
 }
