@@ -298,10 +298,7 @@ impl Reader<'_> {
             let removed = left.min(*count);
             (*count, left) = (*count - removed, left - removed);
         }
-        // The sum of the others is unknown. Bounds usually double, so the middle of a bucket is at three quarters.
-        let finite = buckets.iter().filter(|(bound, _)| bound.is_finite());
-        let sum = finite.map(|(bound, count)| 0.75 * bound * count).sum();
-        Timing::of_histogram(sum, buckets)
+        Timing::of_histogram(estimated_sum(&buckets), buckets)
     }
 
     fn noted(&mut self, count: f64) -> f64 {
@@ -313,6 +310,16 @@ impl Reader<'_> {
     }
 }
 
+/// Returns the sum of the finite buckets if each duration is in the middle of its bucket. The first one is taken to
+/// begin at half its bound.
+fn estimated_sum(buckets: &[(f64, f64)]) -> f64 {
+    let mut lower = None;
+    let finite = buckets.iter().filter(|(bound, _)| bound.is_finite());
+    finite
+        .map(|&(bound, count)| lower.replace(bound).unwrap_or(bound / 2.0).midpoint(bound) * count)
+        .sum()
+}
+
 /// Returns the value of a label; empty if a limit has removed it.
 fn name(row: &Increase<'_>, label: &str) -> Box<str> {
     let value = row
@@ -320,4 +327,17 @@ fn name(row: &Increase<'_>, label: &str) -> Box<str> {
         .get(label)
         .filter(|value| *value != LABEL_OVERFLOW);
     value.unwrap_or_default().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_taken_to_be_in_the_middle_of_their_buckets() {
+        let doubling = [(1.0, 4.0), (2.0, 0.0), (4.0, 1.0), (f64::INFINITY, 9.0)];
+        assert_eq!(estimated_sum(&doubling), 0.75 * (4.0 + 4.0));
+        let narrow = [(0.001, 0.0), (1.0, 0.0), (1.125, 16.0), (64.0, 0.0)];
+        assert_eq!(estimated_sum(&narrow), 17.0);
+    }
 }
