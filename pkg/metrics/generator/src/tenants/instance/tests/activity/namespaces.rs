@@ -208,3 +208,15 @@ fn inspection_finds_a_service_by_the_name_of_its_series() {
         [3, 0, 2]
     );
 }
+
+#[test]
+fn activity_with_namespaces_is_saved() {
+    let (mut first, next) = (tenant(true), tenant(true));
+    first.trade(1, Outcome::Failure);
+    let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "activity-with-namespaces");
+    let kept = format.kept().unwrap_or_default().pop().map(|kept| kept.1);
+    next.load_activity(&kept.unwrap_or_else(|| first.instance.activity.export().into()));
+    let problems = next.instance.activity.last_verdict().problems;
+    assert_eq!(problems[0].service, "billing/api");
+    format.check(1, &next.instance.activity.export()).unwrap();
+}
