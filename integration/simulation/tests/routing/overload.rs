@@ -123,8 +123,14 @@ async fn starve(load: &Load) {
             }
         });
     }
+    // The tenant keeps all generators until the first pause has met some requests.
+    let mut shortest = 6_000;
     while Instant::now() < end {
-        load.send(world.millis(2_000, 10_000), 3).await;
+        load.send(
+            world.millis(std::mem::replace(&mut shortest, 2_000), 10_000),
+            3,
+        )
+        .await;
         resize(&load.cluster, world.number(1, 5) as usize).await;
     }
 }
