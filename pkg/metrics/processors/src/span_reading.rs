@@ -51,18 +51,18 @@ pub struct ProcessedPush<'a, 'p> {
     pub has_new_keys: bool,
     span_updates: Vec<Update>,
     /// The encoded span of each update, and its resource.
-    span_sources: Vec<(&'a [u8], ResourceRange)>,
+    span_sources: Vec<Source<'a>>,
     /// The class of each update's span.
     classified: Vec<ClassifiedSpan>,
     /// The internal spans that span metrics have filtered, with their traces. They can lie between nested requests.
-    filtered_steps: Vec<([u8; 16], (&'a [u8], ResourceRange))>,
+    filtered_steps: Vec<([u8; 16], Source<'a>)>,
     counter_updates: CounterUpdates<'a>,
     requests: RequestUpdates<'a>,
     target_info_updates: Vec<Update>,
     target_info_sources: Vec<ResourceSpans<'a>>,
     half_edges: Vec<HalfEdge>,
     /// The encoded spans of the half-edges, and their resources.
-    half_edge_sources: Vec<(&'a [u8], ResourceRange)>,
+    half_edge_sources: Vec<Source<'a>>,
     host_updates: Vec<Update>,
     /// The resource of each host.
     host_sources: Vec<ResourceRange>,
@@ -81,6 +81,9 @@ pub struct ProcessedPush<'a, 'p> {
     /// Whether the current span has an invalid weight.
     is_weight_invalid: bool,
 }
+
+/// An encoded span with its resource.
+type Source<'a> = (&'a [u8], ResourceRange);
 
 /// The part of [`ProcessedPush::resource_values`] that belongs to one resource.
 #[derive(Clone, Copy, Debug)]

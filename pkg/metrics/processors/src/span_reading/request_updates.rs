@@ -8,7 +8,7 @@ use registry::{InvalidLabels, KeyHasher, LaneKey, Registry};
 use telemetry::Expected as _;
 use tenant_config::TenantConfig;
 
-use super::{CurrentResource, ProcessedPush, ResourceRange};
+use super::{CurrentResource, ProcessedPush, Source};
 use crate::Tables;
 use crate::attributes::Values;
 use crate::request_store::{
@@ -25,7 +25,7 @@ pub(super) struct RequestUpdates<'a> {
     /// All spans, each with the lane key of its series if it may count.
     spans: Vec<(SpanFacts, LaneKey)>,
     /// The encoded span and the resource for each of `spans`.
-    sources: Vec<(&'a [u8], ResourceRange)>,
+    sources: Vec<Source<'a>>,
     /// The filter's results for spans that are seldom requests. They are no sign of a wrong filter.
     memo_of_steps: FilterMemo,
     /// What the store has decided during this push, also about earlier spans.
@@ -42,7 +42,7 @@ struct CallError<'a> {
     key: LaneKey,
     class: SpanClass,
     kind: &'static str,
-    source: (&'a [u8], ResourceRange),
+    source: Source<'a>,
 }
 
 impl RequestUpdates<'_> {
@@ -194,15 +194,14 @@ impl<'a> ProcessedPush<'a, '_> {
             config,
             now_ms,
         );
-        let mut facts_of =
-            |classified: ClassifiedSpan, (message, resource): (&[u8], ResourceRange)| {
-                let values = Values {
-                    resource: resource.of(&self.resource_values),
-                    span: &[],
-                };
-                let service = span_metrics.classifier.service(values, &mut self.scratch);
-                Some(classified.facts(&Span::parse(message).ok().expected()?, service))
+        let mut facts_of = |classified: ClassifiedSpan, (message, resource): Source<'_>| {
+            let values = Values {
+                resource: resource.of(&self.resource_values),
+                span: &[],
             };
+            let service = span_metrics.classifier.service(values, &mut self.scratch);
+            Some(classified.facts(&Span::parse(message).ok().expected()?, service))
+        };
         let mut spans = Vec::new();
         let counted = self
             .span_updates
@@ -253,7 +252,7 @@ impl<'a> ProcessedPush<'a, '_> {
 
     fn write_labels_of(
         &self,
-        source: Option<&(&'a [u8], ResourceRange)>,
+        source: Option<&Source<'a>>,
         labels: &mut LabelSetBuf,
     ) -> Result<(), InvalidLabels> {
         let requests = self

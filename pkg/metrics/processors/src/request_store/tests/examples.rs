@@ -43,7 +43,7 @@ fn attributes_and_names_of_libraries_decide_about_single_spans() {
     let operation = |name| [("messaging.operation", name)];
     // The requests, and those in the histogram.
     #[rustfmt::skip]
-    let cases: [(&str, TraceSpan, &[(&str, &str)], [u64; 2]); 11] = [
+    let cases: [(_, _, &[_], _); 11] = [
         ("cleanup", root(Kind::Internal), &[], [1, 1]),
         ("tcp.connect", root(Kind::Internal), &[], [0, 0]),
         ("DNS lookup", root(Kind::Internal), &[("dns.question.name", "db")], [0, 0]),
