@@ -291,7 +291,7 @@ async fn every_empty_block_of_tenant_settings_stays_empty() -> anyhow::Result<()
             open.push((path, property));
         }
     }
-    assert_eq!(want.as_object().unwrap().len(), 16);
+    assert_eq!(want.as_object().unwrap().len(), 17);
     let release = Release::render(&json!({"plans": values}).to_string(), &[]).await?;
     assert_eq!(release.part("overrides/plans")?, want);
     Ok(())

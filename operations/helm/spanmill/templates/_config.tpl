@@ -129,7 +129,7 @@ remote_write_headers stays null: that may be all that keeps an inherited key fro
 {{- $block := first . -}}
 {{- $prefix := last . -}}
 {{- $blocks := list "ingestion" "cost_attribution" "cost_attribution_dimensions" "metrics_generator" -}}
-{{- range list "registry" "registry_external_labels" "processor" -}}
+{{- range list "failures" "registry" "registry_external_labels" "processor" -}}
   {{- $blocks = append $blocks (print "metrics_generator_" .) -}}
 {{- end -}}
 {{- range list "host_info" "local_blocks" "requests" "requests_dimension_defaults" "service_graphs" "span_metrics" "span_metrics_events" "span_metrics_dimension_defaults" "span_metrics_intrinsic_dimensions" -}}

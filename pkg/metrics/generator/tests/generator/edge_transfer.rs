@@ -314,7 +314,10 @@ fn waiting_spans_are_rejected_without_service_graphs() {
         .generator
         .import_edges(&TenantId::single(), &taken[0].half_edges)
         .unwrap_err();
-    assert_eq!(error.to_string(), "the tenant has no service graphs");
+    assert_eq!(
+        error.to_string(),
+        "the processor for these spans is off for the tenant"
+    );
 }
 
 #[test]

@@ -30,7 +30,7 @@ async fn nested_spans_around_a_restart_are_one_request() {
     let before = restarts.start(&config);
     before.push_call(("web", 2, 1, SERVER, false));
     before.push_call(("web", 4, 3, SERVER, false));
-    restarts.stop(before);
+    restarts.stop_at_once(before);
 
     let after = restarts.start(&config);
     after.push_call(("web", 1, 0, SERVER, false));
