@@ -25,7 +25,7 @@ const LARGEST_PUSHES: [usize; 4] = [usize::MAX, 40, 12, 4];
 /// How many times longer than the handlers their recorded spans may be.
 const RECORDED_OVERHEAD: f64 = 1.5;
 
-/// What an application counted for a service or one of its endpoints.
+/// An application's own counts for a service or one of its endpoints.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Row {

@@ -17,7 +17,7 @@ pub(crate) mod flag {
     pub(crate) const GATEWAY_ERROR: u32 = 1 << 4;
     pub(crate) const WAITS: u32 = 1 << 5;
     pub(crate) const SAMPLED: u32 = 1 << 6;
-    /// What its SDK says about its parent. That can be wrong, so it matters only if the parent never arrives.
+    /// The SDK's flags for its parent. They can be wrong, so they matter only if the parent never arrives.
     pub(crate) const SAYS_LOCAL: u32 = 1 << 7;
     pub(crate) const SAYS_REMOTE: u32 = 1 << 8;
     /// It is a server span whose name has its route.

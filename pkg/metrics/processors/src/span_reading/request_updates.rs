@@ -28,7 +28,7 @@ pub(super) struct RequestUpdates<'a> {
     sources: Vec<Source<'a>>,
     /// The filter's results for spans that are seldom requests. They are no sign of a wrong filter.
     memo_of_steps: FilterMemo,
-    /// What the store has decided during this push, also about earlier spans.
+    /// The decisions of the store during this push, also about earlier spans.
     decisions: Decisions,
     /// Whether an explanation has set the decisions.
     is_explained: bool,

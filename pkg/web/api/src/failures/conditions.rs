@@ -38,7 +38,7 @@ impl Default for Conditions {
 }
 
 impl Conditions {
-    /// Returns the condition for spans that show an error, whoever is to blame.
+    /// Returns the condition for spans that show an error, including one that blames the caller.
     pub fn error(&self) -> String {
         let by_code = self.has_code(Class::Error);
         let parts = ["status = error".to_owned()].into_iter();

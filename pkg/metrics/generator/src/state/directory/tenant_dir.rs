@@ -38,7 +38,7 @@ pub(crate) enum StateFile {
     NextHome,
     /// In a cluster: the waiting spans that no other generator has taken.
     Edges,
-    /// The same for the request store.
+    /// In a cluster: the spans of the request store that no other generator has taken.
     Requests,
     /// With `Edges`, the parts of a state as a single process of the first or second 0.1.0 saves and reads them.
     Registry,

@@ -15,7 +15,7 @@ const KEYS: [&str; 3] = [
 /// The places of the keys below `processor`.
 const BLOCKS: [&str; 4] = ["", "span_metrics.", "service_graphs.", "requests."];
 
-/// What one layer writes, by its path below `processor`.
+/// The values that one layer sets, by their path below `processor`.
 type Written = Vec<(String, Value)>;
 
 fn excluding(name: &str) -> Value {

@@ -7,7 +7,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 
-/// What is wrong with `api`.
+/// The fault of the service `api`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     None,
