@@ -72,9 +72,13 @@ impl Site {
         site
     }
 
-    async fn start(&self) -> Node {
+    fn node(&self) -> Node {
         let copy = LocalCopy::new("unused".into(), self.clock.clone());
-        let node = Follower::new(Numbers::default(), self.store.clone(), <_>::default(), copy);
+        Follower::new(Numbers::default(), self.store.clone(), <_>::default(), copy)
+    }
+
+    async fn start(&self) -> Node {
+        let node = self.node();
         Box::pin(node.poll_at_start()).await.unwrap();
         node
     }
@@ -296,6 +300,32 @@ async fn start_needs_few_requests_after_any_number_of_changes() {
     let started = site.start().await;
     site.check(&started);
     assert_eq!(site.bucket.take_cost().requests, 4);
+}
+
+// A download that is not polled while a busy node reads another part would time out.
+#[tokio::test(start_paused = true)]
+async fn start_reads_no_part_while_another_is_downloaded() {
+    let mut site = Site::with(1_000).await;
+    let writer = site.start().await;
+    for number in 0..3 {
+        site.edit(&tenant(number)).await;
+        writer.refresh(tenant(number)).await;
+        site.poll(&writer).await;
+    }
+    site.bucket.take_cost();
+    *site.bucket.index_delay.lock() = Duration::from_millis(100);
+    let (node, mut most) = (site.node(), 0);
+    let mut start = Box::pin(node.poll_at_start());
+    while timeout(Duration::from_millis(10), &mut start)
+        .await
+        .is_err()
+    {
+        let downloads = *site.bucket.downloads.lock();
+        assert!(downloads == 0 || node.tenants() == 0, "{downloads}");
+        most = downloads.max(most);
+    }
+    assert_eq!(most, 4);
+    site.check(&node);
 }
 
 #[tokio::test(start_paused = true)]

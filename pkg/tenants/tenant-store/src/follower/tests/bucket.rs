@@ -26,6 +26,10 @@ pub(super) struct Bucket {
     pub(super) unwritable: Mutex<Option<String>>,
     /// The time for each object of a listing.
     pub(super) listing_delay: Mutex<std::time::Duration>,
+    /// The time by which each read of the index takes longer than the previous request.
+    pub(super) index_delay: Mutex<std::time::Duration>,
+    /// The number of those reads that have not ended.
+    pub(super) downloads: Mutex<usize>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,6 +78,13 @@ impl ObjectStore for Bucket {
 
     async fn get_opts(&self, name: &Path, how: GetOptions) -> Result<GetResult> {
         self.begin(name, false)?;
+        let delay = *self.index_delay.lock();
+        if !delay.is_zero() && name.as_ref().contains("@index") {
+            let delay = delay.mul_f64(self.cost.lock().requests as f64);
+            *self.downloads.lock() += 1;
+            tokio::time::sleep(delay).await;
+            *self.downloads.lock() -= 1;
+        }
         let object = self.objects.get_opts(name, how).await?;
         self.cost.lock().bytes += object.meta.size;
         Ok(object)
