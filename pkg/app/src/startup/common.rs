@@ -85,7 +85,7 @@ impl<'a> Common<'a> {
             );
             if let Some(operator) = &stored_layers.operator {
                 let authentication = authentication.clone();
-                let own = move || http_api::issued_tokens::last_uses(&authentication);
+                let own = move |scope| http_api::issued_tokens::last_uses(&authentication, scope);
                 operator.save_last_uses(own, shutdown);
             }
         }

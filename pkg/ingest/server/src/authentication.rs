@@ -155,6 +155,11 @@ impl Authentication {
         }
     }
 
+    /// Returns the issued tokens that had a request to this process. Its cost does not grow with dormant accounts.
+    pub fn used_tokens(&self) -> Vec<Arc<KnownToken>> {
+        self.0.current.load().issued.read().used()
+    }
+
     /// Returns the time by which tokens expire, in milliseconds since the Unix epoch.
     pub fn now_ms(&self) -> i64 {
         self.0.clock.corrected_millis()

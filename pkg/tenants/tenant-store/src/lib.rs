@@ -27,6 +27,7 @@ mod user_configurable;
 mod write_locks;
 
 pub use accounts::applied_accounts::Accounts;
+pub use accounts::last_use::TokenScope;
 pub use accounts::{AccountChange, StoredToken};
 pub use attribution::{Attribution, TenantRights};
 pub use dependencies::StoredLayersDependencies;

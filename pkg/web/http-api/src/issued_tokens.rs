@@ -11,7 +11,7 @@ use model::TenantId;
 use server::Authentication;
 use server::authentication::{AccessError, IssuedToken, KnownToken};
 use settings::Secret;
-use tenant_store::{Accounts, OperatorOverrides, StoredToken};
+use tenant_store::{Accounts, OperatorOverrides, StoredToken, TokenScope};
 
 use crate::request_origin::role_of;
 
@@ -37,10 +37,14 @@ pub fn accept_tokens(accounts: &Accounts, authentication: Authentication) {
     });
 }
 
-/// Returns the last use of each token on this node, for [`OperatorOverrides::save_last_uses`].
-pub fn last_uses(authentication: &Authentication) -> BTreeMap<u64, i64> {
-    let tokens = authentication.issued_tokens(None).into_iter();
+/// Returns the last use of tokens on this node, for [`OperatorOverrides::save_last_uses`].
+pub fn last_uses(authentication: &Authentication, scope: TokenScope) -> BTreeMap<u64, i64> {
+    let tokens = match scope {
+        TokenScope::Used => authentication.used_tokens(),
+        TokenScope::All => authentication.issued_tokens(None),
+    };
     tokens
+        .iter()
         .map(|it| (it.fingerprint(), it.last_used_seconds()))
         .collect()
 }
@@ -88,10 +92,11 @@ pub fn tenants_to_report(
     authentication: &Authentication,
     tenant: Option<&TenantId>,
 ) -> Vec<TenantId> {
-    let (mut tokens, now_ms) = (
-        authentication.issued_tokens(tenant),
-        authentication.now_ms(),
-    );
+    let mut tokens = match tenant {
+        Some(_) => authentication.issued_tokens(tenant),
+        None => authentication.used_tokens(),
+    };
+    let now_ms = authentication.now_ms();
     tokens.retain(|it| {
         it.rejected_requests() > 0 || (it.token.is_replaced && item(it, now_ms).is_some())
     });

@@ -1,10 +1,11 @@
 //! The tokens that the API has issued. Unlike the credentials of files, they change one tenant at a time.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use model::TenantId;
+use parking_lot::Mutex;
 use settings::Secret;
 
 use super::error::AccessError;
@@ -47,8 +48,11 @@ pub struct KnownToken {
 }
 
 /// The requests with one token since the start of the process.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct TokenUse {
+    tenant: TenantId,
+    /// The first request adds the tenant to these.
+    senders: Senders,
     /// The time of the last one, in seconds since the Unix epoch; 0 for none.
     last_seconds: AtomicI64,
     /// The number of those after its expiry.
@@ -62,7 +66,11 @@ pub(super) struct IssuedTokens {
     /// With the stored hash.
     pub(super) by_name: HashMap<String, (Arc<Permissions>, Secret)>,
     pub(super) by_tenant: HashMap<TenantId, Vec<Arc<KnownToken>>>,
+    senders: Senders,
 }
+
+/// The tenants whose tokens had a request. Periodic work visits only these, because most accounts can be dormant.
+type Senders = Arc<Mutex<HashSet<TenantId>>>;
 
 impl KnownToken {
     /// Returns a number that identifies the token among those of all tenants. Unlike the id, no client can choose it.
@@ -88,8 +96,10 @@ impl TokenUse {
     /// Records a request, and rejects it from `expires_ms` on.
     pub(super) fn record(&self, now_ms: i64, expires_ms: Option<i64>) -> Result<(), AccessError> {
         // With one write a second, cores do not compete for the cache line.
-        if self.last_seconds.load(Relaxed) != now_ms / 1_000 {
-            self.last_seconds.store(now_ms / 1_000, Relaxed);
+        if self.last_seconds.load(Relaxed) != now_ms / 1_000
+            && self.last_seconds.swap(now_ms / 1_000, Relaxed) == 0
+        {
+            self.senders.lock().insert(self.tenant.clone());
         }
         if expires_ms.is_none_or(|end_ms| now_ms < end_ms) {
             return Ok(());
@@ -100,6 +110,18 @@ impl TokenUse {
 }
 
 impl IssuedTokens {
+    /// Returns the tokens that had a request.
+    pub(super) fn used(&self) -> Vec<Arc<KnownToken>> {
+        let senders = {
+            let mut senders = self.senders.lock();
+            senders.retain(|tenant| self.by_tenant.contains_key(tenant));
+            Vec::from_iter(senders.iter().cloned())
+        };
+        let tokens = senders.iter().filter_map(|it| self.by_tenant.get(it));
+        let used = tokens.flatten().filter(|it| it.last_used_seconds() != 0);
+        used.cloned().collect()
+    }
+
     /// Replaces the tokens of a tenant.
     pub(super) fn set(
         &mut self,
@@ -119,9 +141,15 @@ impl IssuedTokens {
             };
             let requests = metrics.requests_of(METRIC_LABEL);
             let same = before.iter().find(|known| known.digest == digest);
-            let token_use = same
-                .map(|known| Arc::clone(&known.token_use))
-                .unwrap_or_default();
+            let token_use = match same {
+                Some(known) => Arc::clone(&known.token_use),
+                None => Arc::new(TokenUse {
+                    tenant: tenant.clone(),
+                    senders: Arc::clone(&self.senders),
+                    last_seconds: AtomicI64::default(),
+                    rejected: AtomicU64::default(),
+                }),
+            };
             let permissions = Arc::new(Permissions::of_token(
                 tenant,
                 &token,

@@ -39,6 +39,15 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Seconds since the Unix epoch, by the fingerprint of a token.
 pub(crate) type LastUses = BTreeMap<u64, i64>;
 
+/// A choice among the tokens that a process knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TokenScope {
+    /// Those that had a request. They decide whether a write is due.
+    Used,
+    /// All. Only a write needs them, to remove former tokens.
+    All,
+}
+
 /// Reads and writes the object.
 #[derive(Debug)]
 pub(crate) struct LastUseStore {
@@ -88,13 +97,13 @@ impl LastUseStore {
     }
 
     /// Saves the times of `own` until shutdown, and then once more.
-    pub(crate) async fn run(&self, own: impl Fn() -> LastUses, shutdown: &Shutdown) {
+    pub(crate) async fn run(&self, own: impl Fn(TokenScope) -> LastUses, shutdown: &Shutdown) {
         let mut saved = LastUses::new();
         let save_forever = async {
             loop {
                 // Nodes that start together should not write together.
                 sleep(INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
-                let pause = self.save(own(), &mut saved, PRECISION_SECONDS).await;
+                let pause = self.save(&own, &mut saved, PRECISION_SECONDS).await;
                 sleep(pause).await;
             }
         };
@@ -102,7 +111,7 @@ impl LastUseStore {
             () = save_forever => {}
             () = shutdown.requested() => {}
         }
-        if timeout(TIMEOUT, self.save(own(), &mut saved, 0))
+        if timeout(TIMEOUT, self.save(&own, &mut saved, 0))
             .await
             .is_err()
         {
@@ -114,16 +123,21 @@ impl LastUseStore {
     }
 
     /// Writes if a token was used after its saved time, and that is `min_age` seconds old. Returns the pause.
-    async fn save(&self, own: LastUses, saved: &mut LastUses, min_age: i64) -> Duration {
+    async fn save(
+        &self,
+        own: impl Fn(TokenScope) -> LastUses,
+        saved: &mut LastUses,
+        min_age: i64,
+    ) -> Duration {
         let now = self.clock.corrected_millis() / 1_000;
-        let is_due = own.iter().any(|(token, used)| {
+        let is_due = own(TokenScope::Used).iter().any(|(token, used)| {
             let saved = saved.get(token).copied().unwrap_or(0);
             *used > saved && now.saturating_sub(saved) >= min_age
         });
         if !is_due {
             return Duration::ZERO;
         }
-        match Box::pin(self.merge(&own, now)).await {
+        match Box::pin(self.merge(&own(TokenScope::All), now)).await {
             Ok(merged) => {
                 *saved = merged;
                 PAUSE_PER_TOKEN.mul_f64(saved.len() as f64).min(MAX_PAUSE)
@@ -198,6 +212,8 @@ fn invalid(why: impl std::fmt::Display) -> StoreError {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use document_store::config::StoreConfig;
     use rand::rngs::StdRng;
     use rand::{RngExt as _, SeedableRng as _};
@@ -226,12 +242,20 @@ mod tests {
             own.insert(token, now);
             model.insert(token, now);
             if random.random_bool(0.02) {
-                store.save(own.clone(), saved, 0).await;
+                store.save(|_| own.clone(), saved, 0).await;
                 assert_eq!(store.load().await.unwrap().1[&token], now);
                 (*own, *saved) = (unused.clone(), LastUses::new());
             }
             for (own, saved) in &mut nodes {
-                let pause = store.save(own.clone(), saved, PRECISION_SECONDS).await;
+                let scans = Cell::new(0);
+                let tokens = |scope| {
+                    scans.set(scans.get() + u32::from(scope == TokenScope::All));
+                    let mut tokens = own.clone();
+                    tokens.retain(|_, used| scope == TokenScope::All || *used > 0);
+                    tokens
+                };
+                let pause = store.save(tokens, saved, PRECISION_SECONDS).await;
+                assert_eq!(scans.get(), u32::from(!pause.is_zero()), "{now}");
                 writes += u32::from(!pause.is_zero());
             }
             let (_, stored) = store.load().await.unwrap();

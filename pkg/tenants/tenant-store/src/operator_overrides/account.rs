@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::audit_line::AuditLine;
 use super::{OperatorChange, OperatorOverrides, own_tokens};
-use crate::accounts::last_use::LastUses;
+use crate::accounts::last_use::{LastUses, TokenScope};
 use crate::accounts::{Account, AccountChange, StoredToken};
 use crate::attribution::Attribution;
 use crate::record::{Entry, rfc3339};
@@ -32,11 +32,11 @@ impl OperatorOverrides {
         Ok(self.describe_account(tenant, account_of(&loaded)))
     }
 
-    /// Saves the last use of tokens in the background, and at shutdown. `own` returns all tokens that this process
+    /// Saves the last use of tokens in the background, and at shutdown. `own` returns tokens that this process
     /// knows: their fingerprints, with the seconds since the Unix epoch of their last requests, or 0.
     pub fn save_last_uses(
         &self,
-        own: impl Fn() -> LastUses + Send + Sync + 'static,
+        own: impl Fn(TokenScope) -> LastUses + Send + Sync + 'static,
         shutdown: &Shutdown,
     ) {
         let (store, shutdown) = (Arc::clone(&self.last_use), shutdown.clone());
