@@ -14,7 +14,7 @@ use super::*;
 const OPERATORS: &str = "token-of-operators";
 const PLANS: &str = "plans: {pro: {metrics_generator: {max_active_series: 900}}}";
 
-async fn control(url: &str, arguments: &str) -> anyhow::Result<String> {
+pub(super) async fn control(url: &str, arguments: &str) -> anyhow::Result<String> {
     let output = Command::new(binary("spanmillctl")?)
         .env("SPANMILL_TOKEN", OPERATORS)
         .args(arguments.split(' '))

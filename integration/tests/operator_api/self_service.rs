@@ -6,6 +6,7 @@ use prost::Message as _;
 use spanmill_integration::traces::{Traces, text_attribute};
 
 use super::accounts::expect;
+use super::backup::control;
 use super::*;
 
 const OPERATORS: &str = "token-of-operators";
@@ -204,6 +205,56 @@ async fn tenant_manages_only_tokens_within_its_own_rights() -> anyhow::Result<()
     let id = tokens[2]["id"].as_str().unwrap();
     for field in ["new_token_id", "old_token_id"] {
         assert!(log.contains(&format!("{field}={id}")), "{log}");
+    }
+    Ok(())
+}
+
+/// Sends a form that issues a token, and returns the secret.
+async fn secret_of(request: RequestBuilder) -> anyhow::Result<String> {
+    let page = text_of(request).await?;
+    let (_, rest) = page.split_once(r#"<code id="token">"#).unwrap();
+    Ok(rest.split_once('<').unwrap().0.to_owned())
+}
+
+#[tokio::test]
+async fn end_of_a_leaked_token_names_or_revokes_those_that_it_issued() -> anyhow::Result<()> {
+    let spanmill = start().await?;
+    let send = |token: &str, body: &str| form(&spanmill, "/own-tokens", body).bearer_auth(token);
+    let reads = |token: &str| client().get(spanmill.api("/own-tokens")).bearer_auth(token);
+    let (url, mut revoked) = (spanmill.admin(""), Vec::new());
+    for way in ["revoke-token", "rotate-token", "form"] {
+        let leaked = operate(&spanmill, "tokens", json!({"roles": ["read", "admin"]})).await?;
+        let [id, secret] = ["id", "token"].map(|key| leaked[key].as_str().unwrap());
+        let child = secret_of(send(secret, "step=issue&read=on&admin=on&name=child")).await?;
+        let last = secret_of(send(&child, "step=issue&read=on&admin=on&name=last")).await?;
+        let command = format!("tenant {way} acme --id {id}");
+        let text = match way {
+            "revoke-token" => {
+                let warned = control(&url, &command).await?;
+                assert!(warned.contains("(last). If it has leaked"), "{warned}");
+                expect(reads(&last), 200, "name=\"revoke_issued\"").await?;
+                control(&url, &format!("{command} --revoke-issued")).await?
+            }
+            "rotate-token" => control(&url, &format!("{command} --revoke-issued")).await?,
+            _ => {
+                text_of(send(
+                    "acme",
+                    &format!("step=revoke&id={id}&revoke_issued=on"),
+                ))
+                .await?
+            }
+        };
+        let (_, list) = text.split_once("lso revoked: ").unwrap();
+        let (list, _) = list.split_once(" (last)").unwrap();
+        revoked.extend(list.split(" (child), ").map(str::to_owned));
+        for token in [secret, &child, &last] {
+            expect(reads(token), 401, "").await?;
+        }
+    }
+    let log = spanmill.stop().await?.replace('"', "");
+    assert_eq!(revoked.len(), 6);
+    for id in revoked {
+        assert!(log.contains(&format!("old_token_id={id}")), "{log}");
     }
     Ok(())
 }

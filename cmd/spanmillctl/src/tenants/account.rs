@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use api::accounts::{AccountResponse, TokenRole};
+use api::accounts::{AccountResponse, TokenRole, TokenSummary};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -50,6 +50,9 @@ pub(super) enum Command {
         /// How long the old token stays valid, such as 24h [default: it is revoked at once]
         #[arg(long, value_name = "DURATION")]
         overlap: Option<String>,
+        /// Also revoke, at once, the tokens that the old one has issued, directly or through others
+        #[arg(long)]
+        revoke_issued: bool,
     },
     /// Revokes a token
     RevokeToken {
@@ -58,6 +61,9 @@ pub(super) enum Command {
         /// The id of the token
         #[arg(long)]
         id: String,
+        /// Also revoke the tokens that it has issued, directly or through others. It may be revoked already
+        #[arg(long)]
+        revoke_issued: bool,
     },
 }
 
@@ -105,16 +111,37 @@ impl Command {
                 "tokens",
                 json!({"name": name, "roles": roles, "expires_in": expires_in, "comment": step.comment}),
             )?,
-            Self::RotateToken { step, id, overlap } => post(
+            Self::RotateToken {
+                step,
+                id,
+                overlap,
+                revoke_issued,
+            } => post(
                 "tokens/rotate",
-                json!({"id": id, "overlap": overlap, "comment": step.comment}),
+                with_issued(
+                    json!({"id": id, "overlap": overlap, "comment": step.comment}),
+                    *revoke_issued,
+                ),
             )?,
-            Self::RevokeToken { step, id } => {
-                post("tokens/revoke", json!({"id": id, "comment": step.comment}))?
-            }
+            Self::RevokeToken {
+                step,
+                id,
+                revoke_issued,
+            } => post(
+                "tokens/revoke",
+                with_issued(json!({"id": id, "comment": step.comment}), *revoke_issued),
+            )?,
         };
         output.format(&client.send(&request).await?, text)
     }
+}
+
+/// Adds `revoke_issued` to a body only if it is true, because version 0.3.0 rejects the key.
+fn with_issued(mut body: Value, revoke_issued: bool) -> Value {
+    if let Some(fields) = body.as_object_mut().filter(|_| revoke_issued) {
+        fields.insert("revoke_issued".to_owned(), true.into());
+    }
+    body
 }
 
 fn text(account: &AccountResponse) -> String {
@@ -142,6 +169,10 @@ fn text(account: &AccountResponse) -> String {
             .text();
     }
     // Writing to a string does not fail.
+    if !account.also_revoked.is_empty() {
+        let tokens = TokenSummary::describe(&account.also_revoked);
+        let _ = writeln!(text, "also revoked: {tokens}");
+    }
     for warning in &account.warnings {
         let _ = writeln!(text, "warning: {warning}");
     }

@@ -3,6 +3,7 @@
 
 pub(crate) mod applied_accounts;
 pub(crate) mod last_use;
+mod lineage;
 pub(crate) mod watermarks;
 
 use api::accounts::{
@@ -60,6 +61,9 @@ pub struct StoredToken {
     /// The tenant's credential that issued it; `None` for an operator. The history can have dropped that entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) issued_by: Option<String>,
+    /// The ids of the tokens from which it descends, with its issuer last. They include revoked ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ancestors: Vec<String>,
     /// Whether the token has inherited its expiry from a long-lived credential.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) inherits_warning: bool,
@@ -155,8 +159,11 @@ impl Account {
             lifetime_ms,
             expires_ms: lifetime_ms.map(|ms| now_ms.saturating_add(ms)),
             issued_by: None,
+            ancestors: Vec::new(),
             inherits_warning: false,
         };
+        let further = self.revoked_with(change);
+        self.tokens.retain(|token| !further.contains(token));
         match change {
             AccountChange::Create(_) => {}
             AccountChange::Suspend(_) => self.is_suspended = true,
@@ -178,6 +185,8 @@ impl Account {
                 }
                 self.tokens.push(new);
             }
+            // The warning of an earlier revocation may have named the further tokens.
+            AccountChange::Revoke(request) if !further.is_empty() && !self.has(&request.id) => {}
             AccountChange::Revoke(request) => self.revoke(&request.id)?,
         }
         if self.tokens.iter().filter(|it| it.is_valid(now_ms)).count() > MAX_TOKENS {
@@ -187,6 +196,11 @@ impl Account {
             ));
         }
         Ok(())
+    }
+
+    /// Returns whether it has a token, even an expired one.
+    pub(crate) fn has(&self, id: &str) -> bool {
+        self.tokens.iter().any(|token| token.id == id)
     }
 
     /// Removes the oldest of too many expired tokens. Short-lived ones go first, or a job that issues one each hour

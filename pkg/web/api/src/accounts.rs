@@ -77,6 +77,9 @@ pub struct RotateRequest {
     pub id: String,
     /// The duration for which the old token stays valid, such as `24h`. Default: it is revoked at once.
     pub overlap: Option<String>,
+    /// Whether to revoke at once the tokens that it has issued, directly or through others. Otherwise a warning names them.
+    #[serde(default)]
+    pub revoke_issued: bool,
     /// The reason, for the history: one line of at most 1,024 bytes.
     #[serde(default)]
     pub comment: String,
@@ -86,8 +89,11 @@ pub struct RotateRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeRequest {
-    /// The id of the token.
+    /// The id of the token. With `revoke_issued`, it can be that of a revoked one.
     pub id: String,
+    /// Whether to revoke at once the tokens that it has issued, directly or through others. Otherwise a warning names them.
+    #[serde(default)]
+    pub revoke_issued: bool,
     /// The reason, for the history: one line of at most 1,024 bytes.
     #[serde(default)]
     pub comment: String,
@@ -109,6 +115,9 @@ pub struct AccountResponse {
     pub expired_tokens: Vec<TokenSummary>,
     /// The token that this request has issued. No later response has it.
     pub issued: Option<NewToken>,
+    /// The further tokens that this request has revoked because of `revoke_issued`.
+    #[serde(default)]
+    pub also_revoked: Vec<TokenSummary>,
     /// Sentences about a change that may not do what was meant.
     pub warnings: Vec<String>,
 }
@@ -177,6 +186,15 @@ impl FromStr for TokenRole {
 }
 
 impl TokenSummary {
+    /// Returns the ids and names of tokens as text for people, such as `00ff (collectors), 00aa`.
+    pub fn describe(tokens: &[Self]) -> String {
+        let text = |it: &Self| match it.name.as_str() {
+            "" => it.id.clone(),
+            name => format!("{} ({name})", it.id),
+        };
+        Vec::from_iter(tokens.iter().map(text)).join(", ")
+    }
+
     /// Returns the names of its roles, separated by commas.
     pub fn role_names(&self) -> String {
         Vec::from_iter(self.roles.iter().map(|role| role.name())).join(", ")

@@ -2,7 +2,7 @@
 
 pub mod own;
 
-use api::accounts::{AccountResponse, TenantState, TokenRole};
+use api::accounts::{AccountResponse, TenantState, TokenRole, TokenSummary};
 use maud::{Markup, html};
 
 use crate::change_settings::history::date;
@@ -76,6 +76,9 @@ pub(crate) fn state(state: TenantState) -> Markup {
 fn outcome(account: &AccountResponse) -> Markup {
     html! {
         @for warning in &account.warnings { p.notice.wait role="status" { (warning) } }
+        @if !account.also_revoked.is_empty() {
+            p.notice.fine role="status" { "Also revoked: " (TokenSummary::describe(&account.also_revoked)) "." }
+        }
         @if let Some(issued) = &account.issued {
             div.notice.fine role="status" {
                 strong { "Copy the new token now. It is not shown again." }
@@ -102,6 +105,9 @@ fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Marku
         }
     };
     let overlap = html! { label.field { "Old token stays valid for" input name="overlap" value="24h" size="14"; } };
+    let issued = html! { div.field { div.checkboxes {
+        label { input type="checkbox" name="revoke_issued"; " Also revoke the tokens that it issued" }
+    } } };
     html! {
         div.scroll { table.stacked.tokens {
             thead { tr { @for head in ["Id", "Name", "Roles", "Issued", "Expires", "Last used"] { th scope="col" { (head) } } } }
@@ -123,8 +129,8 @@ fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Marku
             } } }
         } }
         @if let Some(once) = once {
-            @if path == PATH { details { summary { "Rotate a token" } (form(path, &account.tenant, "Rotate", &html! { (once) (choice(false)) (overlap) (comment()) })) } }
-            details { summary { "Revoke a token" } (form(path, &account.tenant, "Revoke", &html! { (choice(true)) (comment()) })) }
+            @if path == PATH { details { summary { "Rotate a token" } (form(path, &account.tenant, "Rotate", &html! { (once) (choice(false)) (overlap) (issued) (comment()) })) } }
+            details { summary { "Revoke a token" } (form(path, &account.tenant, "Revoke", &html! { (choice(true)) (issued) (comment()) })) }
         }
     }
 }

@@ -78,7 +78,8 @@ impl OperatorOverrides {
             AccountChange::Revoke(old) => format!("Token {}.", old.id),
             _ => String::new(),
         };
-        author.comment = format!("{subject} {}", author.comment).trim().to_owned();
+        let comment = std::mem::take(&mut author.comment);
+        let mut also_revoked = Vec::new();
         let mut unsettled: Option<AuditLine> = None;
         for attempt in 0..PATCH_ATTEMPTS {
             back_off(attempt).await;
@@ -86,25 +87,26 @@ impl OperatorOverrides {
             let now_ms = self.records.now_ms();
             let before = account_of(&loaded);
             let mut account = before.clone();
-            let is_stored = loaded.record.entry(&id).is_some()
-                || before.tokens.iter().any(|token| token.id == id);
+            let is_stored = loaded.record.entry(&id).is_some() || before.has(&id);
             if let Some(line) = unsettled.take() {
                 // A concurrent repetition has the same id but another secret, and logs its own write.
                 let is_other = |token: &StoredToken| token.id == id && token.hash != hash;
                 line.settle(is_stored && !before.tokens.iter().any(is_other));
             }
             if !is_stored {
-                let permitted = own_tokens::permitted(change, &author, &loaded.record, now_ms)?;
+                let permitted =
+                    own_tokens::permitted(change, &author, &loaded.record, &before, now_ms)?;
                 // If the store went back, this write also restores the lost revocations and suspensions.
                 let watermarks = &self.follower().layer.accounts.watermarks;
                 let is_repair = watermarks.lock().restrict(tenant, &mut account);
-                let has = |it: &Account, id: &str| it.tokens.iter().any(|token| token.id == id);
-                let is_done = matches!(change, AccountChange::Revoke(old) if has(&before, &old.id) && !has(&account, &old.id));
-                if !is_done {
+                also_revoked = summaries(account.revoked_with(change));
+                let is_done = matches!(change, AccountChange::Revoke(old) if before.has(&old.id) && !account.has(&old.id));
+                if !is_done || !also_revoked.is_empty() {
                     account.change(&permitted, &id, hash, now_ms)?;
                 }
                 own_tokens::note_issuer(&mut account, change, &author);
                 if is_repair || account != before || matches!(change, AccountChange::Create(_)) {
+                    author.comment = history_comment(&subject, &also_revoked, &comment);
                     let entry = Entry {
                         id: id.clone(),
                         time_ms: now_ms,
@@ -115,7 +117,7 @@ impl OperatorOverrides {
                     account.trim_expired(now_ms);
                     loaded.record.push(entry);
                     loaded.record.account = Some(account.clone());
-                    let line = AuditLine::of_account(tenant, &author, change, &id);
+                    let line = AuditLine::of_account(tenant, &author, change, &id, &also_revoked);
                     if !self.commit(tenant, loaded).await? {
                         // After a lost response, the other writer may have built on this very change.
                         unsettled = Some(line);
@@ -131,9 +133,12 @@ impl OperatorOverrides {
                 .any(|token| token.id == id && token.hash == hash);
             let token = secret.to_owned();
             let is_repeated = request_id.is_some() && !is_issued;
+            let mut warnings = Vec::from_iter(is_repeated.then(|| REPEATED_FORM.to_owned()));
+            warnings.extend(descendants_warning(&account, change, now_ms));
             return Ok(AccountResponse {
                 issued: is_issued.then_some(NewToken { id, token }),
-                warnings: Vec::from_iter(is_repeated.then(|| REPEATED_FORM.to_owned())),
+                also_revoked,
+                warnings,
                 ..self.describe_account(tenant, account)
             });
         }
@@ -172,15 +177,6 @@ impl OperatorOverrides {
     }
 
     fn describe_account(&self, tenant: &TenantId, account: Account) -> AccountResponse {
-        let summary = |token: StoredToken| TokenSummary {
-            id: token.id,
-            name: token.name,
-            roles: token.roles,
-            created_at: rfc3339(token.created_ms),
-            expires_at: token.expires_ms.map(rfc3339),
-            last_used_at: None,
-            issued_by: token.issued_by,
-        };
         let now_ms = self.records.now_ms();
         let (valid, expired): (Vec<_>, Vec<_>) = account
             .tokens
@@ -194,13 +190,52 @@ impl OperatorOverrides {
                 TenantState::Active
             },
             plan: self.overrides.plan_of(tenant),
-            tokens: valid.into_iter().map(summary).collect(),
-            expired_tokens: expired.into_iter().map(summary).collect(),
+            tokens: summaries(valid),
+            expired_tokens: summaries(expired),
             ..AccountResponse::default()
         }
     }
 }
 
 fn account_of(loaded: &Loaded) -> Account {
-    loaded.record.account.clone().unwrap_or_default()
+    let mut account = loaded.record.account.clone().unwrap_or_default();
+    account.link_ancestors();
+    account
+}
+
+fn summaries(tokens: Vec<StoredToken>) -> Vec<TokenSummary> {
+    let summary = |token: StoredToken| TokenSummary {
+        id: token.id,
+        name: token.name,
+        roles: token.roles,
+        created_at: rfc3339(token.created_ms),
+        expires_at: token.expires_ms.map(rfc3339),
+        last_used_at: None,
+        issued_by: token.issued_by,
+    };
+    tokens.into_iter().map(summary).collect()
+}
+
+fn history_comment(subject: &str, also_revoked: &[TokenSummary], comment: &str) -> String {
+    let ids = Vec::from_iter(also_revoked.iter().map(|it| it.id.as_str())).join(", ");
+    match ids.is_empty() {
+        true => format!("{subject} {comment}"),
+        false => format!("{subject} Also revoked: {ids}. {comment}"),
+    }
+    .trim()
+    .to_owned()
+}
+
+/// Returns the warning about the valid tokens that descend from a revoked or rotated one.
+fn descendants_warning(account: &Account, change: &AccountChange, now_ms: i64) -> Option<String> {
+    let id = change.old_token_id()?;
+    let mut valid = account.descendants(change);
+    valid.retain(|token| token.is_valid(now_ms));
+    (!valid.is_empty()).then(|| {
+        format!(
+            "The token {id} has issued tokens that stay valid, directly or through others: {}. If it has leaked, \
+             revoke them too.",
+            TokenSummary::describe(&summaries(valid))
+        )
+    })
 }

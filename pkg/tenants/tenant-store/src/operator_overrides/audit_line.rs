@@ -4,11 +4,12 @@
 //! reach the store although its request fails or is canceled. The line is therefore a guard: it is created before the
 //! write, and says "may have changed" if it is dropped before the outcome is known.
 
+use api::accounts::TokenSummary;
 use api::overrides::ChangeResponse;
 use model::TenantId;
 
 use crate::accounts::AccountChange;
-use crate::attribution::Attribution;
+use crate::attribution::{Action, Attribution};
 
 // Operators filter by these targets, and a temporary log level cannot hide those of `spanmill_http_api`.
 const ACCOUNT_TARGET: &str = "spanmill_http_api::accounts";
@@ -29,15 +30,16 @@ pub(super) struct AuditLine {
 /// The changed part of the record.
 #[derive(Debug)]
 enum Subject {
-    Account {
-        action: String,
-        old_token_id: Option<String>,
-        new_token_id: Option<String>,
-    },
-    Overrides {
-        version: u64,
-        settings: String,
-    },
+    Account(Vec<AccountStep>),
+    Overrides { version: u64, settings: String },
+}
+
+/// A part of a change of an account. Each has its own line, so that `old_token_id` finds every revoked token.
+#[derive(Debug)]
+struct AccountStep {
+    action: Action,
+    old_token_id: Option<String>,
+    new_token_id: Option<String>,
 }
 
 impl AuditLine {
@@ -47,13 +49,19 @@ impl AuditLine {
         author: &Attribution,
         change: &AccountChange,
         id: &str,
+        also_revoked: &[TokenSummary],
     ) -> Self {
-        let subject = Subject::Account {
-            action: change.action().to_string(),
+        let mut steps = vec![AccountStep {
+            action: change.action(),
             old_token_id: change.old_token_id().map(str::to_owned),
             new_token_id: change.issues_token().then(|| id.to_owned()),
-        };
-        Self::new(tenant, author, subject)
+        }];
+        steps.extend(also_revoked.iter().map(|token| AccountStep {
+            action: Action::RevokeToken,
+            old_token_id: Some(token.id.clone()),
+            new_token_id: None,
+        }));
+        Self::new(tenant, author, Subject::Account(steps))
     }
 
     /// Prepares the line for an operator's change of settings.
@@ -94,34 +102,35 @@ impl Drop for AuditLine {
         let credential = author.credential.as_deref().unwrap_or("none");
         let peer = author.peer.as_deref();
         match &self.subject {
-            Subject::Account {
-                action,
-                old_token_id,
-                new_token_id,
-            } if author.is_tenant => tracing::info!(
-                target: OWN_TOKENS_TARGET,
-                %tenant,
-                credential,
-                peer,
-                action,
-                old_token_id,
-                new_token_id,
-                "a tenant {changed} its tokens"
-            ),
-            Subject::Account {
-                action,
-                old_token_id,
-                new_token_id,
-            } => tracing::info!(
-                target: ACCOUNT_TARGET,
-                %tenant,
-                credential,
-                peer,
-                action,
-                old_token_id,
-                new_token_id,
-                "an operator {changed} a tenant's account"
-            ),
+            Subject::Account(steps) => {
+                for step in steps {
+                    let action = step.action.to_string();
+                    let (old_token_id, new_token_id) = (&step.old_token_id, &step.new_token_id);
+                    if author.is_tenant {
+                        tracing::info!(
+                            target: OWN_TOKENS_TARGET,
+                            %tenant,
+                            credential,
+                            peer,
+                            action,
+                            old_token_id,
+                            new_token_id,
+                            "a tenant {changed} its tokens"
+                        );
+                    } else {
+                        tracing::info!(
+                            target: ACCOUNT_TARGET,
+                            %tenant,
+                            credential,
+                            peer,
+                            action,
+                            old_token_id,
+                            new_token_id,
+                            "an operator {changed} a tenant's account"
+                        );
+                    }
+                }
+            }
             Subject::Overrides { version, settings } => tracing::info!(
                 target: OVERRIDES_TARGET,
                 %tenant,

@@ -29,13 +29,13 @@ pub(super) fn permitted(
     change: &AccountChange,
     author: &Attribution,
     record: &Record,
+    account: &Account,
     now_ms: i64,
 ) -> Result<AccountChange, UserOverridesError> {
     let Some(rights) = &author.rights else {
         return Ok(change.clone());
     };
-    let account = record.account.clone().unwrap_or_default();
-    let rights = in_force(rights, &account, now_ms)?;
+    let rights = in_force(rights, account, now_ms)?;
     match change {
         AccountChange::Issue(request) => {
             let expires_ms = expiry(request, now_ms)?.or(rights.expires_ms);
@@ -61,8 +61,10 @@ pub(super) fn permitted(
         }
         AccountChange::Revoke(request) => {
             let token = account.tokens.iter().find(|token| token.id == request.id);
-            let token = token.ok_or(UserOverridesError::UnknownToken)?;
-            check_covers(&rights, &token.roles, token.expires_ms)?;
+            // After a rotation with an overlap, a descendant can outlast its ancestor.
+            for token in token.into_iter().chain(&account.revoked_with(change)) {
+                check_covers(&rights, &token.roles, token.expires_ms)?;
+            }
             Ok(change.clone())
         }
         _ => Err(Forbidden("Only your operator can do this.".to_owned())),
@@ -82,6 +84,7 @@ pub(super) fn note_issuer(account: &mut Account, change: &AccountChange, author:
         new.inherits_warning = request.expires_in.is_none()
             && new.expires_ms.is_some()
             && issuer.is_none_or(|it| !it.is_short_lived());
+        account.link_ancestors();
     }
 }
 

@@ -188,7 +188,11 @@ impl Tenant {
             3 => {
                 self.end(&id, 0);
                 (
-                    AccountChange::Revoke(RevokeRequest { id, comment }),
+                    AccountChange::Revoke(RevokeRequest {
+                        id,
+                        revoke_issued: false,
+                        comment,
+                    }),
                     old.end > 0,
                     None,
                 )
@@ -200,6 +204,7 @@ impl Tenant {
                 let request = RotateRequest {
                     id,
                     overlap: text,
+                    revoke_issued: false,
                     comment,
                 };
                 (

@@ -54,6 +54,7 @@ impl Fields {
 
     pub(super) fn change(&self) -> Result<AccountChange, Rejection> {
         let (id, comment) = (self.text("id"), self.text("comment"));
+        let revoke_issued = self.get("revoke_issued").is_some();
         Ok(match self.text("step").as_str() {
             "create" => AccountChange::Create(CreateRequest {
                 plan: self.get("plan"),
@@ -73,9 +74,14 @@ impl Fields {
             "rotate" => AccountChange::Rotate(RotateRequest {
                 id,
                 overlap: self.get("overlap"),
+                revoke_issued,
                 comment,
             }),
-            "revoke" => AccountChange::Revoke(RevokeRequest { id, comment }),
+            "revoke" => AccountChange::Revoke(RevokeRequest {
+                id,
+                revoke_issued,
+                comment,
+            }),
             _ => return Err(Rejection::bad_request("the form has no known step")),
         })
     }

@@ -113,6 +113,7 @@ async fn tokens(
     ) {
         (Some(listed), Some(changed)) => AccountResponse {
             issued: changed.issued,
+            also_revoked: changed.also_revoked,
             warnings: changed.warnings,
             ..listed
         },

@@ -43,7 +43,7 @@ pub fn page(frame: &Frame, account: &AccountResponse, form: &Form<'_>) -> String
         p.dim {
             "You can issue and revoke tokens that have no further role and no later expiry than your own credential."
             @if form.expires { " For a token that lasts longer, ask your operator." }
-            " A token stays valid when its issuer is revoked."
+            " A token stays valid when its issuer is revoked, unless you choose to revoke both."
             @if let Some(id) = form.token_id { " Yours is the token " code { (id) } "; revoking it signs you out." }
         }
         section { (tokens(PATH, account, Some(&once))) (issue_form(PATH, tenant, &once, form.roles, hint)) }
