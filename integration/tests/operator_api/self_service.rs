@@ -25,6 +25,7 @@ async fn start() -> anyhow::Result<Spanmill> {
             {"name": "acme/file", "bearer_hash": hash_token("acme"), "tenants": ["acme"], "roles": ["write", "read", "admin"]},
             {"name": "sso", "bearer_hash": hash_token("proxy"), "groups": [
                 {"name": "acme", "tenants": ["acme"], "roles": ["read", "admin"]},
+                {"name": "staff", "tenants": ["*"], "roles": ["read", "admin"]},
                 {"name": "hooli", "tenants": ["hooli"], "roles": ["read", "spans"]},
             ]},
         ]},
@@ -257,6 +258,73 @@ async fn end_of_a_leaked_token_names_or_revokes_those_that_it_issued() -> anyhow
         assert!(log.contains(&format!("old_token_id={id}")), "{log}");
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn tokens_of_people_expire_by_default_and_keep_their_names() -> anyhow::Result<()> {
+    let spanmill = start().await?;
+    let by = |user: &str, group: &str, path: &str, body: &str| {
+        form(
+            &spanmill,
+            &format!("{path}?tenant=acme"),
+            &format!("tenant=acme&{body}"),
+        )
+        .bearer_auth("proxy")
+        .header("X-Forwarded-User", user)
+        .header("X-Forwarded-Groups", group)
+    };
+    let by_operator = |path: &str, body: &str| by("olga", "staff", path, body);
+    let lasting = operate(&spanmill, "tokens", json!({"roles": ["read"]})).await?;
+    let (issue, id) = ("step=issue&read=on", lasting["id"].as_str().unwrap());
+    for (request, part) in [
+        (by("sam", "acme", "/own-tokens", issue), "placeholder=\"90d"),
+        (
+            by(
+                "sam",
+                "acme",
+                "/own-tokens",
+                &format!("{issue}&expires_in=200d"),
+            ),
+            "sam (via sso)",
+        ),
+        (by_operator("/own-tokens", issue), ""),
+        (by_operator("/account", issue), "olga (via sso)"),
+        (
+            by_operator("/account", &format!("step=rotate&id={id}")),
+            "expires after 90 days",
+        ),
+    ] {
+        expect(request, 200, part).await?;
+    }
+    operate(&spanmill, "tokens", json!({"roles": ["read"]})).await?;
+    let get = |path: &str, token: &str| client().get(spanmill.api(path)).bearer_auth(token);
+    let listed = json_of(get("/api/v1/tenants/acme/tokens", OPERATORS)).await?;
+    let describe = |token: &Value| {
+        let time = |key: &str| Some(humantime::parse_rfc3339(token[key].as_str()?).unwrap());
+        let lifetime =
+            time("expires_at").map(|end| end.duration_since(time("created_at").unwrap()));
+        let days = lifetime.map(|it| it.unwrap().as_secs() / 86_400);
+        json!([days, token["issued_by"], token["issued_by_operator"]])
+    };
+    let got = Vec::from_iter(listed["tokens"].as_array().unwrap().iter().map(describe));
+    let (sam, olga) = ("sam (via sso)", "olga (via sso)");
+    let want = json!([
+        [90, sam, null],
+        [200, sam, null],
+        [90, null, olga],
+        [90, null, olga],
+        [90, null, olga],
+        [null, null, null],
+    ]);
+    assert_eq!(json!(got), want);
+    assert!(
+        control(&spanmill.admin(""), "tenant tokens acme")
+            .await?
+            .contains(olga)
+    );
+    let page = text_of(get("/own-tokens", "acme")).await?;
+    assert!(page.contains(sam) && !page.contains("olga"), "{page}");
+    spanmill.stop().await.map(drop)
 }
 
 #[tokio::test]

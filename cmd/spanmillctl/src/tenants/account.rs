@@ -36,7 +36,7 @@ pub(super) enum Command {
         /// Some of write, read, admin and spans, separated by commas
         #[arg(long, value_delimiter = ',', default_value = "write")]
         roles: Vec<TokenRole>,
-        /// The duration after which it expires, such as 90d [default: never]
+        /// The duration after which it expires, such as 90d [default: never; 90d after single sign-on]
         #[arg(long, value_name = "DURATION")]
         expires_in: Option<String>,
     },
@@ -165,7 +165,7 @@ fn text(account: &AccountResponse) -> String {
             .left("ISSUED", |it| &it.created_at)
             .left(end, |it| it.expires_at.as_deref().unwrap_or("never"))
             .left("LAST USED", |it| it.last_used_at.as_deref().unwrap_or("-"))
-            .left("ISSUED BY", |it| it.issued_by.as_deref().unwrap_or("-"))
+            .left("ISSUED BY", |it| it.issuer().unwrap_or("-"))
             .text();
     }
     // Writing to a string does not fail.

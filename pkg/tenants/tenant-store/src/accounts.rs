@@ -13,7 +13,7 @@ use overrides::UserOverridesError;
 use serde::{Deserialize, Serialize};
 use settings::duration;
 
-use crate::attribution::Action;
+use crate::attribution::{Action, Attribution};
 use crate::error::invalid;
 
 /// Maximum number of a tenant's valid tokens.
@@ -55,12 +55,15 @@ pub struct StoredToken {
     pub roles: Vec<TokenRole>,
     pub(crate) created_ms: i64,
     /// The lifetime that its successor gets. `expires_ms` does not tell, because a rotation can lower it.
-    lifetime_ms: Option<i64>,
+    pub(crate) lifetime_ms: Option<i64>,
     /// The end of its validity, in milliseconds since the Unix epoch.
     pub expires_ms: Option<i64>,
     /// The tenant's credential that issued it; `None` for an operator. The history can have dropped that entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) issued_by: Option<String>,
+    /// The operator who issued it after single sign-on. Tenants must not see the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) issued_by_operator: Option<String>,
     /// The ids of the tokens from which it descends, with its issuer last. They include revoked ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ancestors: Vec<String>,
@@ -145,22 +148,27 @@ impl Account {
         change: &AccountChange,
         id: &str,
         hash: &str,
+        author: &Attribution,
         now_ms: i64,
     ) -> Result<(), UserOverridesError> {
-        let new_token = |name: &str, roles: &[TokenRole], lifetime_ms: Option<i64>| StoredToken {
-            id: id.to_owned(),
-            name: name.to_owned(),
-            hash: hash.to_owned(),
-            roles: TokenRole::ALL
-                .into_iter()
-                .filter(|role| roles.contains(role))
-                .collect(),
-            created_ms: now_ms,
-            lifetime_ms,
-            expires_ms: lifetime_ms.map(|ms| now_ms.saturating_add(ms)),
-            issued_by: None,
-            ancestors: Vec::new(),
-            inherits_warning: false,
+        let new_token = |name: &str, roles: &[TokenRole], lifetime_ms: Option<i64>| {
+            let lifetime_ms = lifetime_ms.or(author.default_lifetime_ms());
+            StoredToken {
+                id: id.to_owned(),
+                name: name.to_owned(),
+                hash: hash.to_owned(),
+                roles: TokenRole::ALL
+                    .into_iter()
+                    .filter(|role| roles.contains(role))
+                    .collect(),
+                created_ms: now_ms,
+                lifetime_ms,
+                expires_ms: lifetime_ms.map(|ms| now_ms.saturating_add(ms)),
+                issued_by: None,
+                issued_by_operator: author.operator_person().map(str::to_owned),
+                ancestors: Vec::new(),
+                inherits_warning: false,
+            }
         };
         let further = self.revoked_with(change);
         self.tokens.retain(|token| !further.contains(token));

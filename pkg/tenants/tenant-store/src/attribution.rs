@@ -10,6 +10,10 @@ use crate::error::invalid;
 /// Maximum length of a comment in bytes.
 const MAX_COMMENT_BYTES: usize = 1_024;
 
+/// The default lifetime of a token that a person issues after single sign-on, in days. spanmill does not learn when
+/// the person leaves, so the token has to end by itself.
+pub(crate) const PERSON_TOKEN_DAYS: i64 = 90;
+
 /// The author of a change and the reason, for the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attribution {
@@ -24,6 +28,9 @@ pub struct Attribution {
     /// Whether the tenant itself has changed its tokens. These entries have their own limit in the history.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_tenant: bool,
+    /// Whether `credential` is a person after single sign-on.
+    #[serde(skip)]
+    pub(crate) is_person: bool,
     /// The bounds of a tenant's change of its tokens; `None` for an operator.
     #[serde(skip)]
     pub(crate) rights: Option<Box<TenantRights>>,
@@ -91,6 +98,28 @@ impl Attribution {
             peer: Some(peer.into()),
             ..self
         }
+    }
+
+    /// Marks the credential as a person after single sign-on.
+    #[must_use]
+    pub fn by_person(self) -> Self {
+        Self {
+            is_person: true,
+            ..self
+        }
+    }
+
+    /// Returns the lifetime of a new token that names none, in milliseconds; `None` for no limit.
+    pub(crate) fn default_lifetime_ms(&self) -> Option<i64> {
+        self.is_person.then_some(PERSON_TOKEN_DAYS * 86_400_000)
+    }
+
+    /// Returns the name of the person if that is an operator. A tenant's credential has its name in its rights.
+    pub(crate) fn operator_person(&self) -> Option<&str> {
+        let is_operator = self.rights.as_ref().is_none_or(|it| it.name.is_none());
+        self.credential
+            .as_deref()
+            .filter(|_| self.is_person && is_operator)
     }
 
     /// Marks a change of tokens as the tenant's own, which its rights bound.

@@ -62,14 +62,15 @@ pub struct IssueRequest {
     pub name: String,
     /// Its roles; at least one.
     pub roles: Vec<TokenRole>,
-    /// The duration after which it expires, such as `90d`. Default: never.
+    /// The duration after which it expires, such as `90d`. Default: never, but `90d` for a person after single sign-on.
     pub expires_in: Option<String>,
     /// The reason, for the history: one line of at most 1,024 bytes.
     #[serde(default)]
     pub comment: String,
 }
 
-/// The body of `POST .../tokens/rotate`. The new token gets the name, roles and lifetime of the old one.
+/// The body of `POST .../tokens/rotate`. The new token gets the name, roles and lifetime of the old one. If that has
+/// none, the default of a new token applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateRequest {
@@ -139,6 +140,8 @@ pub struct TokenSummary {
     pub last_used_at: Option<String>,
     /// The tenant's own credential that issued it; null if an operator did.
     pub issued_by: Option<String>,
+    /// The operator who issued it after single sign-on; otherwise null. Tenants do not see this name.
+    pub issued_by_operator: Option<String>,
 }
 
 /// A token with its secret.
@@ -185,7 +188,24 @@ impl FromStr for TokenRole {
     }
 }
 
+impl AccountResponse {
+    /// Removes the names of operators, which a tenant must not see.
+    pub fn hide_operators(&mut self) {
+        let listed = self.tokens.iter_mut().chain(&mut self.expired_tokens);
+        for token in listed.chain(&mut self.also_revoked) {
+            token.issued_by_operator = None;
+        }
+    }
+}
+
 impl TokenSummary {
+    /// Returns the name of its issuer, if that is known.
+    pub fn issuer(&self) -> Option<&str> {
+        self.issued_by
+            .as_deref()
+            .or(self.issued_by_operator.as_deref())
+    }
+
     /// Returns the ids and names of tokens as text for people, such as `00ff (collectors), 00aa`.
     pub fn describe(tokens: &[Self]) -> String {
         let text = |it: &Self| match it.name.as_str() {

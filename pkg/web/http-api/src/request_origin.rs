@@ -57,7 +57,13 @@ impl RequestOrigin {
     /// Returns the sender and its comment, for the history of overrides and the log.
     pub(crate) fn attribution(&self, comment: &str) -> Result<Attribution, UserOverridesError> {
         let credential = self.access.as_deref().map(Permissions::name);
-        Ok(Attribution::new(credential, comment)?.with_peer(&self.peer()))
+        let author = Attribution::new(credential, comment)?.with_peer(&self.peer());
+        let is_person = self.access.as_deref().is_some_and(Permissions::is_person);
+        Ok(if is_person {
+            author.by_person()
+        } else {
+            author
+        })
     }
 
     /// Returns the address of the client, or of the proxy in front of it.

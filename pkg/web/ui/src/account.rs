@@ -50,7 +50,7 @@ pub fn page(frame: &Frame, account: &AccountResponse, can_delete: bool, request_
         } @else if frame.is_read_only {
             section { h2 { "Tokens" } (tokens(PATH, account, None)) }
         } @else {
-            section { h2 { "Tokens" } (tokens(PATH, account, Some(&once))) (issue_form(PATH, tenant, &once, &TokenRole::ALL, "never, or 90d")) }
+            section { h2 { "Tokens" } (tokens(PATH, account, Some(&once))) (issue_form(PATH, tenant, &once, &TokenRole::ALL, lifetime_hint(frame))) }
             section { (suspension(account)) }
             section { (deletion(tenant, can_delete)) }
         }
@@ -117,7 +117,7 @@ fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Marku
                 td data-head="Roles" { (token.role_names()) }
                 td data-head="Issued" { span {
                     (date(&token.created_at))
-                    @if let Some(issuer) = &token.issued_by { br; small.dim { " by " (name(issuer)) } }
+                    @if let Some(issuer) = token.issuer() { br; small.dim { " by " (name(issuer)) } }
                 } }
                 td data-head="Expires" { span {
                     @if let Some(time) = &token.expires_at { (date(time)) } @else { "never" }
@@ -132,6 +132,15 @@ fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Marku
             @if path == PATH { details { summary { "Rotate a token" } (form(path, &account.tenant, "Rotate", &html! { (once) (choice(false)) (overlap) (issued) (comment()) })) } }
             details { summary { "Revoke a token" } (form(path, &account.tenant, "Revoke", &html! { (choice(true)) (issued) (comment()) })) }
         }
+    }
+}
+
+/// Returns the default lifetime of a new token and an example, for a credential that does not expire.
+fn lifetime_hint(frame: &Frame) -> &'static str {
+    if frame.is_person {
+        "90d, or 7d"
+    } else {
+        "never, or 90d"
     }
 }
 

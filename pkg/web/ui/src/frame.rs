@@ -61,6 +61,8 @@ pub struct Frame {
     pub sees_all_tenants: bool,
     /// Whether the viewer lacks the role to change anything, so that pages have no such forms.
     pub is_read_only: bool,
+    /// Whether the viewer is a person after single sign-on, whose tokens expire by default.
+    pub is_person: bool,
     /// Whether the process is part of a cluster.
     pub has_cluster: bool,
     /// Whether the viewer can query spans.

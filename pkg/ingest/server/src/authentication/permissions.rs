@@ -52,6 +52,7 @@ pub struct Permissions {
     requests: Counter,
     /// `None` unless this is an issued token.
     token_use: Option<Arc<TokenUse>>,
+    is_person: bool,
     /// Empty unless this is the credential of a proxy.
     pub(super) groups: Vec<Group>,
 }
@@ -93,6 +94,7 @@ impl Permissions {
             roles: config.roles.clone(),
             expires_ms: None,
             token_use: None,
+            is_person: false,
             requests,
         }
     }
@@ -110,6 +112,7 @@ impl Permissions {
             roles: token.roles.clone(),
             expires_ms: token.expires_ms,
             token_use: Some(token_use),
+            is_person: false,
             groups: Vec::new(),
             requests,
         }
@@ -124,6 +127,7 @@ impl Permissions {
             roles,
             expires_ms: None,
             token_use: None,
+            is_person: true,
             requests: self.requests.clone(),
             groups: Vec::new(),
         }
@@ -152,6 +156,11 @@ impl Permissions {
     pub fn token_id(&self) -> Option<&str> {
         let (_, id) = self.name.split_once('/')?;
         self.token_use.is_some().then_some(id)
+    }
+
+    /// Returns whether these are the permissions of a person after single sign-on.
+    pub fn is_person(&self) -> bool {
+        self.is_person
     }
 
     /// Returns the end of the validity, in milliseconds since the Unix epoch.

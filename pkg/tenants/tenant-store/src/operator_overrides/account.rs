@@ -14,7 +14,7 @@ use super::audit_line::AuditLine;
 use super::{OperatorChange, OperatorOverrides, own_tokens};
 use crate::accounts::last_use::LastUses;
 use crate::accounts::{Account, AccountChange, StoredToken};
-use crate::attribution::Attribution;
+use crate::attribution::{Attribution, PERSON_TOKEN_DAYS};
 use crate::record::{Entry, rfc3339};
 use crate::record_store::Loaded;
 
@@ -79,7 +79,7 @@ impl OperatorOverrides {
             _ => String::new(),
         };
         let comment = std::mem::take(&mut author.comment);
-        let mut also_revoked = Vec::new();
+        let (mut also_revoked, mut gains_expiry) = (Vec::new(), false);
         let mut unsettled: Option<AuditLine> = None;
         for attempt in 0..PATCH_ATTEMPTS {
             back_off(attempt).await;
@@ -100,9 +100,11 @@ impl OperatorOverrides {
                 let watermarks = &self.follower().layer.accounts.watermarks;
                 let is_repair = watermarks.lock().restrict(tenant, &mut account);
                 also_revoked = summaries(account.revoked_with(change));
+                gains_expiry =
+                    author.default_lifetime_ms().is_some() && rotates_unlimited(&account, change);
                 let is_done = matches!(change, AccountChange::Revoke(old) if before.has(&old.id) && !account.has(&old.id));
                 if !is_done || !also_revoked.is_empty() {
-                    account.change(&permitted, &id, hash, now_ms)?;
+                    account.change(&permitted, &id, hash, &author, now_ms)?;
                 }
                 own_tokens::note_issuer(&mut account, change, &author);
                 if is_repair || account != before || matches!(change, AccountChange::Create(_)) {
@@ -134,6 +136,12 @@ impl OperatorOverrides {
             let token = secret.to_owned();
             let is_repeated = request_id.is_some() && !is_issued;
             let mut warnings = Vec::from_iter(is_repeated.then(|| REPEATED_FORM.to_owned()));
+            warnings.extend(gains_expiry.then(|| {
+                format!(
+                    "Unlike the old token, the new one expires after {PERSON_TOKEN_DAYS} days, because you use single \
+                     sign-on. For another lifetime, issue a token with an expiry."
+                )
+            }));
             warnings.extend(descendants_warning(&account, change, now_ms));
             return Ok(AccountResponse {
                 issued: is_issued.then_some(NewToken { id, token }),
@@ -212,8 +220,15 @@ fn summaries(tokens: Vec<StoredToken>) -> Vec<TokenSummary> {
         expires_at: token.expires_ms.map(rfc3339),
         last_used_at: None,
         issued_by: token.issued_by,
+        issued_by_operator: token.issued_by_operator,
     };
     tokens.into_iter().map(summary).collect()
+}
+
+/// Returns whether a change rotates a token that was issued without an expiry.
+fn rotates_unlimited(account: &Account, change: &AccountChange) -> bool {
+    let mut unlimited = account.tokens.iter().filter(|it| it.lifetime_ms.is_none());
+    matches!(change, AccountChange::Rotate(old) if unlimited.any(|it| it.id == old.id))
 }
 
 fn history_comment(subject: &str, also_revoked: &[TokenSummary], comment: &str) -> String {

@@ -24,7 +24,8 @@ const HOUR_MS: i64 = 3_600_000;
 /// The longest inherited lifetime in milliseconds: 100 years. A certificate can last longer than a duration can express.
 const MAX_LIFETIME_MS: i64 = 100 * 365 * 24 * HOUR_MS;
 
-/// Returns the change that an author may make. A tenant's token without a lifetime expires with its credential.
+/// Returns the change that an author may make. A tenant's token without a lifetime expires with its credential,
+/// unless the author's default ends earlier.
 pub(super) fn permitted(
     change: &AccountChange,
     author: &Attribution,
@@ -38,7 +39,9 @@ pub(super) fn permitted(
     let rights = in_force(rights, account, now_ms)?;
     match change {
         AccountChange::Issue(request) => {
-            let expires_ms = expiry(request, now_ms)?.or(rights.expires_ms);
+            let default_ms = author.default_lifetime_ms().map(|ms| now_ms + ms);
+            let default_ms = default_ms.into_iter().chain(rights.expires_ms).min();
+            let expires_ms = expiry(request, now_ms)?.or(default_ms);
             check_covers(&rights, &request.roles, expires_ms)?;
             if account
                 .tokens

@@ -107,7 +107,7 @@ async fn tokens(
     };
     let failure = changed.as_ref().err().cloned();
     let listed = timeout(STORE_TIMEOUT, Box::pin(api.account(tenant))).await;
-    let account = match (
+    let mut account = match (
         listed.ok().and_then(Result::ok),
         changed.unwrap_or_default(),
     ) {
@@ -125,6 +125,7 @@ async fn tokens(
             return unavailable(&viewer, &failure);
         }
     };
+    account.hide_operators();
     let rights = origin.rights();
     let form = ui::account::own::Form {
         roles: &rights.roles,

@@ -58,6 +58,7 @@ pub(super) fn frame(ui: &Ui, request: &Parts) -> Frame {
         has_tenants: ui.tenancy.multitenancy_enabled,
         sees_all_tenants: ui.tenants.is_some() && is_operator,
         is_read_only: access.is_some_and(|access| !access.has(Role::Admin)),
+        is_person: access.is_some_and(|access| access.is_person()),
         has_cluster: ui.ring.is_some(),
         spans: match may_read_spans {
             true => SpanAccess::NotStored,

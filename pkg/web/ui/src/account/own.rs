@@ -3,7 +3,7 @@
 use api::accounts::{AccountResponse, TokenRole};
 use maud::html;
 
-use super::{issue_form, outcome, tokens};
+use super::{issue_form, lifetime_hint, outcome, tokens};
 use crate::elements::name;
 use crate::frame::{Frame, Page};
 use crate::tenants::tenant_link;
@@ -30,10 +30,10 @@ pub struct Form<'a> {
 pub fn page(frame: &Frame, account: &AccountResponse, form: &Form<'_>) -> String {
     let tenant = account.tenant.as_str();
     let once = html! { input type="hidden" name="request" value=(form.request_id); };
-    let hint = if form.expires {
+    let hint = if form.expires && !frame.is_person {
         "as yours, or 7d"
     } else {
-        "never, or 90d"
+        lifetime_hint(frame)
     };
     let content = html! {
         p.up { a href=(tenant_link(tenant)) { (name(tenant)) } }

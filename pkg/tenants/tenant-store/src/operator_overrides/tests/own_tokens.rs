@@ -144,6 +144,25 @@ async fn replacement_names_its_issuer_and_keeps_its_warning() {
     }
 }
 
+#[tokio::test]
+async fn default_of_a_person_ends_with_the_certificate_of_the_proxy() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    for (days, want) in [(30, "1970-01-31T00:00:00Z"), (365, "1970-04-01T00:00:00Z")] {
+        let proxy = Credential {
+            end: days * 24,
+            ..IN_A_FILE
+        };
+        let author = Attribution::default().by_person().by_tenant(proxy.rights());
+        let (tenant, change) = (acme(), issue());
+        let changed = process
+            .api
+            .change_account(&tenant, &change, None, "", "", author);
+        let token = Box::pin(changed).await.unwrap().tokens.pop().unwrap();
+        assert_eq!(token.expires_at.unwrap(), want);
+    }
+}
+
 #[test]
 fn write_keeps_the_marks_of_a_tenants_token() {
     let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "own-token-record");
