@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use api::backup::{BackupIndex, BackupPart, ImportResponse};
 use lifecycle::durable_files::Replacement;
+use model::TenantId;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 use tenant_store::backup_file;
@@ -65,6 +66,20 @@ enum Command {
         #[arg(long)]
         skip_invalid_settings: bool,
     },
+    /// Restores one tenant that was deleted by mistake: its settings, plan, history and usage, but no tokens
+    RestoreTenant {
+        /// A file from `export`, from before the deletion
+        file: PathBuf,
+        /// The id of the tenant
+        #[arg(value_name = "TENANT", value_parser = TenantId::parse)]
+        id: TenantId,
+        /// Check the file and show what would change, but change nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// Restore the tenant without its settings if this installation rejects them, instead of restoring nothing
+        #[arg(long)]
+        skip_invalid_settings: bool,
+    },
 }
 
 /// Runs the command and returns the text to print.
@@ -76,7 +91,13 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<Strin
             dry_run,
             yes,
             skip_invalid_settings,
-        } => import(file, *dry_run || !yes, *skip_invalid_settings, client).await,
+        } => import(file, None, *dry_run || !yes, *skip_invalid_settings, client).await,
+        Command::RestoreTenant {
+            file,
+            id,
+            dry_run,
+            skip_invalid_settings,
+        } => import(file, Some(id), *dry_run, *skip_invalid_settings, client).await,
     }
 }
 
@@ -168,18 +189,31 @@ fn usage_months<'a>(names: impl IntoIterator<Item = &'a String>) -> BTreeSet<&'a
     dates.filter_map(|it| it.get(.."2026-01".len())).collect()
 }
 
+/// Imports all parts, or those that bring back the tenant `restored`.
 async fn import(
     file: &Path,
+    restored: Option<&TenantId>,
     is_dry_run: bool,
     skips_invalid: bool,
     client: &ApiClient,
 ) -> anyhow::Result<String> {
-    let parts = backup_file::decode(&settings::read_text(file)?)
+    let mut parts = backup_file::decode(&settings::read_text(file)?)
         .with_context(|| file.display().to_string())?;
+    if let Some(tenant) = restored {
+        let name = format!("{TENANT}{tenant}");
+        parts.retain(|part| part.name == name || part.name.starts_with("usage/"));
+        ensure!(
+            parts.iter().any(|part| part.name == name),
+            "{} has no tenant {tenant}; check the id. If only files had the tenant, restore those, and run \
+             \"spanmillctl tenant allow\"",
+            file.display()
+        );
+    }
     let send = async |verb: &str, dry_run: bool| {
-        let request = |part: &BackupPart| {
-            Request::operator(&format!("{PART}?dry_run={dry_run}")).json(Method::POST, part)
-        };
+        let mut query = vec![("dry_run", if dry_run { "true" } else { "false" })];
+        query.extend(restored.map(|tenant| ("restore_tenant", tenant.as_str())));
+        let request =
+            |part: &BackupPart| Request::operator(&path(PART, &query)?).json(Method::POST, part);
         send_all::<_, ImportResponse>(client, verb, &parts, |part| &part.name, request).await
     };
     let mut results = send("Checked", true).await.context("nothing is imported")?;
@@ -217,6 +251,9 @@ async fn import(
             let _ = writeln!(text, "warning: {}: {}", part.name, printable(warning));
         }
     }
+    if let Some(tenant) = restored {
+        return Ok(text + &restore_summary(tenant, is_dry_run));
+    }
     let changed = results.iter().filter(|it| it.is_changed).count();
     let verb = if is_dry_run {
         "Nothing is stored. An import would change"
@@ -227,6 +264,16 @@ async fn import(
         "{text}{verb} {changed} of {} parts.\n",
         parts.len()
     ))
+}
+
+fn restore_summary(tenant: &TenantId, is_dry_run: bool) -> String {
+    if is_dry_run {
+        return format!("Nothing is stored. {tenant} can be restored, without its tokens.\n");
+    }
+    format!(
+        "{tenant} is restored. Its old tokens stay invalid: issue new ones with \"spanmillctl tenant issue-token {tenant}\".\n\
+         If it had entries in the runtime file or the credentials file, add them again.\n"
+    )
 }
 
 /// Sends a request for each part, and returns the responses in the same order.

@@ -245,6 +245,85 @@ async fn export_keeps_the_only_copy_of_a_tenant(url: &str, original: &str) -> an
 }
 
 #[tokio::test]
+async fn only_an_explicit_restore_revives_a_deleted_tenant() -> anyhow::Result<()> {
+    let (directory, mut config) = (tempfile::tempdir()?, config());
+    let [file, plans] =
+        ["backup", "plans.yaml"].map(|name| directory.path().join(name).display().to_string());
+    fs::write(&plans, PLANS)?;
+    config["overrides"]["per_tenant_override_config"] = json!(plans);
+    config["authentication"] = json!({"credentials": [
+        {"name": "operators", "bearer_hash": hash_token(OPERATORS), "tenants": "*", "roles": ["write", "read", "admin"]},
+    ]});
+    let start = async || {
+        let builder = Spanmill::builder().token(OPERATORS);
+        builder.config(&config.to_string()).start().await
+    };
+    // The backup comes from another process, so that it has usage which the store lacks.
+    let (source, spanmill) = (start().await?, start().await?);
+    let day = model::Clock::system().unix_nanos() / 86_400_000_000_000 - 40;
+    let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(day * 86_400);
+    let month = &humantime::format_rfc3339(time).to_string()[.."2026-01".len()];
+    let usage =
+        json!({"format": 1, "usage": {"acme": [[day, 70, 1, 1]], "globex": [[day, 5, 1, 1]]}});
+    let part = json!({"name": format!("usage/{month}"), "content": usage.to_string(), "deleted_ms": 0, "allowed_ms": 0});
+    let request = client()
+        .post(source.admin("/api/v1/backup/part"))
+        .bearer_auth(OPERATORS);
+    text_of(
+        request
+            .header("Content-Type", "application/json")
+            .body(part.to_string()),
+    )
+    .await?;
+    let url = source.admin("");
+    for tenant in ["acme", "globex"] {
+        control(&url, &format!("tenant create {tenant} --plan pro")).await?;
+    }
+    let [_, old] = issue(&url, "acme").await?;
+    control(&url, &format!("backup export {file}")).await?;
+    source.stop().await?;
+
+    let (url, otlp) = (spanmill.admin(""), spanmill.otlp_http());
+    for tenant in ["acme", "globex"] {
+        control(&url, &format!("tenant delete {tenant} --yes")).await?;
+    }
+    let restore = |tenant: &str| format!("backup restore-tenant {file} {tenant}");
+    control(&url, &format!("{} --dry-run", restore("acme"))).await?;
+    let typo = control(&url, &restore("amce")).await.unwrap_err();
+    assert!(typo.to_string().contains("has no tenant amce"), "{typo}");
+    assert_eq!(get(&url, "tenants?state=deleted").await?["total"], 2);
+
+    let text = control(&url, &restore("acme")).await?;
+    assert!(text.contains("tenant issue-token acme"), "{text}");
+    assert!(
+        control(&url, &restore("acme"))
+            .await?
+            .contains("restored already")
+    );
+    assert_eq!(
+        get(&url, &format!("usage?month={month}")).await?["total"]["spans"],
+        70
+    );
+    let imported = control(&url, &format!("backup import {file} --yes")).await?;
+    assert!(imported.contains("restore-tenant"), "{imported}");
+    expect(push(&otlp, "acme", &old), 401, "").await?;
+    let issued = control(&url, "tenant issue-token acme --roles write,read").await?;
+    let token = issued.lines().last().unwrap();
+
+    let spanmill = spanmill.restart().await?.0;
+    let otlp = spanmill.otlp_http();
+    expect(push(&otlp, "acme", token), 200, "").await?;
+    expect(push(&otlp, "globex", OPERATORS), 403, "").await?;
+    assert_eq!(
+        get(&spanmill.admin(""), "tenants/acme/tokens").await?["plan"],
+        "pro"
+    );
+    let own = client().get(spanmill.api(&format!("/api/v1/tenants/acme/usage?month={month}")));
+    assert_eq!(json_of(own.bearer_auth(token)).await?["usage"]["spans"], 70);
+    spanmill.stop().await.map(drop)
+}
+
+#[tokio::test]
 async fn stored_deletion_spares_an_account_that_is_newer() -> anyhow::Result<()> {
     let (store, mut config) = (tempfile::tempdir()?, config());
     config["overrides"]["user_configurable_overrides"]["client"] =

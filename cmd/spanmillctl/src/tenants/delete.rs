@@ -23,8 +23,9 @@ const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// All its series end with a staleness marker. Destinations have 30 seconds to accept the last samples.
 /// Then spanmill removes the tenant's series, spool, saved state, metrics, and the settings of both
-/// APIs with their history, even if samples are undelivered. This cannot be undone. Requests of the
-/// tenant are rejected until `spanmillctl tenant allow`.
+/// APIs with their history, even if samples are undelivered. This cannot be undone, except that
+/// `spanmillctl backup restore-tenant` brings back the settings. Requests of the tenant are rejected until
+/// `spanmillctl tenant allow`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]

@@ -78,6 +78,10 @@ pub(crate) struct Account {
     pub(crate) is_suspended: bool,
     /// Oldest first. They include expired ones.
     pub(crate) tokens: Vec<StoredToken>,
+    /// After a restore, the time from which the usage of the id is this customer's, in milliseconds since the Unix
+    /// epoch. Otherwise that is the last readmission.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) usage_since_ms: Option<u64>,
 }
 
 impl AccountChange {

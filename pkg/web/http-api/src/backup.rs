@@ -38,6 +38,9 @@ struct ExportQuery {
 struct ImportQuery {
     /// Whether to only validate the part and compare it with the store.
     dry_run: bool,
+    /// A tenant that was deleted by mistake. Its own part then allows it again, and restores it without tokens. Of a
+    /// part with usage, only this tenant's is imported.
+    restore_tenant: Option<String>,
 }
 
 enum PartName {
@@ -157,12 +160,24 @@ async fn export(
 
 async fn import(
     State((api, deletion)): State<Components>,
-    Query(ImportQuery { dry_run }): Query<ImportQuery>,
+    Query(ImportQuery {
+        dry_run,
+        restore_tenant,
+    }): Query<ImportQuery>,
     origin: RequestOrigin,
     Json(part): Json<BackupPart>,
 ) -> Result<Json<ImportResponse>, Rejection> {
     let (api, name) = (enabled(api)?, part.name.clone());
+    let restored = restore_tenant.as_deref().map(TenantId::parse).transpose()?;
     let response = match PartName::parse(&name)? {
+        PartName::Tenant(tenant) if restored.as_ref() == Some(&tenant) => {
+            Box::pin(restore(&api, &deletion, &tenant, part, dry_run, &origin)).await?
+        }
+        PartName::Tenant(_) if restored.is_some() => {
+            return Err(Rejection::bad_request(
+                "the part is not that of restore_tenant",
+            ));
+        }
         PartName::Tenant(tenant) => {
             Box::pin(import_tenant(
                 &api, &deletion, &tenant, part, dry_run, &origin,
@@ -171,7 +186,11 @@ async fn import(
         }
         PartName::Usage(date) => {
             let usage = api.usage.clone();
-            let work = async move { usage.import(&date, &part.content, dry_run).await };
+            let work = async move {
+                usage
+                    .import(&date, &part.content, restored.as_ref(), dry_run)
+                    .await
+            };
             ImportResponse {
                 is_changed: api.scheduler.run(OPERATORS, CHANGE, work).await??,
                 ..ImportResponse::default()
@@ -231,6 +250,45 @@ async fn import_tenant(
         let author = origin.attribution("Merged with a backup.")?;
         api.layer.import(tenant, &plan, &author).await?;
     }
+    Ok(plan.response)
+}
+
+/// Allows a deleted tenant again, and gives it the record of its part.
+async fn restore(
+    api: &OperatorApi,
+    deletion: &TenantDeletionService,
+    tenant: &TenantId,
+    part: BackupPart,
+    is_dry_run: bool,
+    origin: &RequestOrigin,
+) -> Result<ImportResponse, Rejection> {
+    let known = deletion.tombstone(tenant).await.map_err(unavailable)?;
+    let author = origin.attribution("Restored from a backup, without tokens.")?;
+    let (layer, id, restorer) = (api.layer.clone(), tenant.clone(), author.clone());
+    let work = Box::pin(async move { layer.plan_restore(&id, &part, known, &restorer).await });
+    let mut plan = api.scheduler.run(OPERATORS, CHANGE, work).await??;
+    if is_dry_run || !plan.response.is_changed {
+        return Ok(plan.response);
+    }
+    tracing::info!(
+        %tenant,
+        credential = origin.credential(),
+        peer = origin.peer(),
+        "restoring a deleted tenant from a backup"
+    );
+    // This comes first, because a tenant with an account cannot be allowed.
+    let allowed = Box::pin(deletion.allow(tenant)).await?;
+    if allowed.is_none() && known.is_deleted() {
+        let why = "this node has not learned of the deletion yet; try again in ten seconds";
+        return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, why));
+    }
+    for missing in allowed.into_iter().flat_map(|it| it.missing) {
+        plan.response.warnings.push(format!(
+            "The node {} does not accept the tenant yet: {}",
+            missing.node, missing.why
+        ));
+    }
+    api.layer.import(tenant, &plan, &author).await?;
     Ok(plan.response)
 }
 

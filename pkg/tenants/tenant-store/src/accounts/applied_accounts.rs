@@ -51,6 +51,11 @@ impl Accounts {
         self.suspended.read().contains(tenant)
     }
 
+    /// Returns the time from which a restored tenant owns the usage of its id, in milliseconds since the Unix epoch.
+    pub fn usage_since_ms(&self, tenant: &TenantId) -> Option<u64> {
+        self.by_tenant.lock().get(tenant)?.usage_since_ms
+    }
+
     /// Returns whether any tenant is suspended.
     pub fn has_suspended(&self) -> bool {
         !self.suspended.read().is_empty()

@@ -11,7 +11,7 @@ use overrides::{UserDocument, UserOverridesError};
 
 use super::OperatorOverrides;
 use super::proposal::validate;
-use crate::attribution::Attribution;
+use crate::attribution::{Action, Attribution};
 use crate::error::invalid;
 use crate::record::timed_settings::TimedSettings;
 use crate::record::{self, Entry, Record};
@@ -88,24 +88,12 @@ impl OperatorOverrides {
         part: &BackupPart,
         known: Tombstone,
     ) -> Result<ImportPlan, UserOverridesError> {
-        let mut backup: Record = record::parse(part.content.as_bytes())
-            .map_err(|problems| invalid("content", problems.summary()))?;
-        // Later changes are checked against the last entry, so that must not differ from what is checked here.
-        if backup.settings != backup.current(ChangedLayer::Operator) {
-            return Err(invalid(
-                "content",
-                "the settings are not those of the history; export it again",
-            ));
-        }
-        let saved = Tombstone {
-            deleted_ms: part.deleted_ms,
-            allowed_ms: part.allowed_ms,
-        };
+        let (backup, saved) = read_part(part)?;
         let mut plan = ImportPlan::default();
         let mut warn = |text: &str| plan.response.warnings.push(text.to_owned());
         if known.last_ms() > saved.last_ms() {
             warn(
-                "The tenant is left out, because it was deleted or allowed again after the backup.",
+                "The tenant is left out, because it was deleted or allowed again after the backup. If it was deleted by mistake, use \"spanmillctl backup restore-tenant\".",
             );
             return Ok(plan);
         }
@@ -135,6 +123,73 @@ impl OperatorOverrides {
         if saved.is_deleted() {
             return Ok(plan);
         }
+        self.plan_merge(tenant, &loaded, backup, plan)
+    }
+
+    /// Plans the restore of a tenant that was deleted after its part was exported. The caller has to allow the tenant
+    /// again before [`Self::import`], and must be a job. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// If the part is invalid, the tenant was not deleted, its id is in use again, or the store fails.
+    pub async fn plan_restore(
+        &self,
+        tenant: &TenantId,
+        part: &BackupPart,
+        known: Tombstone,
+        author: &Attribution,
+    ) -> Result<ImportPlan, UserOverridesError> {
+        let (mut backup, saved) = read_part(part)?;
+        if saved.is_deleted() {
+            let why = "the backup has this tenant as deleted; use one from before the deletion";
+            return Err(invalid("", why));
+        }
+        if known.deleted_ms <= saved.last_ms() {
+            let why = "this tenant was not deleted after the backup; if it is missing, use \"spanmillctl backup import\"";
+            return Err(invalid("", why));
+        }
+        let loaded = self.records.load(tenant).await?;
+        let mut plan = ImportPlan::default();
+        let mut warn = |text: &str| plan.response.warnings.push(text.to_owned());
+        if loaded.record.changed_ms().is_some() {
+            // A new customer with this id shares no history with the backup.
+            if known.is_deleted() || backup.changed_ms().is_none() || !loaded.record.covers(&backup)
+            {
+                let why = "this id has an account or settings, which may be those of another customer; to replace them, delete the tenant again first";
+                return Err(invalid("", why));
+            }
+            warn("The tenant is restored already. Its later changes stay.");
+            return Ok(plan);
+        }
+        // The backup cannot know which tokens were revoked before the deletion.
+        let account = backup.account.get_or_insert_default();
+        account.tokens.clear();
+        account.usage_since_ms.get_or_insert(saved.allowed_ms);
+        if account.is_suspended {
+            warn("The tenant is suspended, as in the backup. To accept its requests, resume it.");
+        }
+        let now_ms = self.records.now_ms();
+        backup.expire(now_ms);
+        backup.push(Entry {
+            id: format!("{:016x}", rand::random::<u64>()),
+            time_ms: now_ms,
+            action: Action::Create,
+            author: author.clone(),
+            settings: backup.settings.clone(),
+            ..Entry::default()
+        });
+        self.plan_merge(tenant, &loaded, backup, plan)
+    }
+
+    /// Completes a plan with the record of a backup, and validates the settings that result.
+    fn plan_merge(
+        &self,
+        tenant: &TenantId,
+        loaded: &Loaded,
+        mut backup: Record,
+        mut plan: ImportPlan,
+    ) -> Result<ImportPlan, UserOverridesError> {
+        let mut warn = |text: &str| plan.response.warnings.push(text.to_owned());
         if self.own.is_none() {
             if !backup.current(ChangedLayer::Api).permanent.is_empty() {
                 warn(
@@ -152,7 +207,7 @@ impl OperatorOverrides {
         if merged == loaded.record {
             return Ok(plan);
         }
-        self.check_tenant_limit(&loaded)?;
+        self.check_tenant_limit(loaded)?;
         if loaded.record.diverges_from(&backup) {
             warn(
                 "The tenant has other changes here than in the backup. The later settings apply; check them.",
@@ -264,4 +319,22 @@ impl OperatorOverrides {
         let bytes = UserDocument::to_stored(document.as_ref(), rand::random());
         own.follower().publish(tenant, before.as_ref(), bytes).await
     }
+}
+
+/// Returns the record and the tombstone in a tenant's part.
+fn read_part(part: &BackupPart) -> Result<(Record, Tombstone), UserOverridesError> {
+    let backup: Record = record::parse(part.content.as_bytes())
+        .map_err(|problems| invalid("content", problems.summary()))?;
+    // Later changes are checked against the last entry, so that must not differ from what is checked here.
+    if backup.settings != backup.current(ChangedLayer::Operator) {
+        return Err(invalid(
+            "content",
+            "the settings are not those of the history; export it again",
+        ));
+    }
+    let saved = Tombstone {
+        deleted_ms: part.deleted_ms,
+        allowed_ms: part.allowed_ms,
+    };
+    Ok((backup, saved))
 }

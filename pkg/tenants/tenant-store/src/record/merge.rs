@@ -101,7 +101,8 @@ impl Record {
         !entry.id.is_empty() && self.entry(&entry.id).is_none() && !is_dropped
     }
 
-    fn covers(&self, other: &Self) -> bool {
+    /// Returns whether this record has all changes by operators that the other has.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
         !other.entries(Operator).any(|entry| self.lacks(entry))
     }
 
@@ -183,6 +184,7 @@ impl Record {
         Some(Account {
             is_suspended,
             tokens,
+            usage_since_ms: own.usage_since_ms.or(saved.usage_since_ms),
         })
     }
 }

@@ -2,9 +2,10 @@
 //! The part of a day or a month has both of its objects, so version 0.3.0 can import its spans.
 //! The progress of generators is left out, because another installation has other generators.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use document_store::{StoreError, blocking};
+use model::TenantId;
 use overrides::UserOverridesError;
 
 use super::kinds::{ByKind, Kind};
@@ -47,7 +48,8 @@ impl UsageStore {
         blocking(move || Ok(String::from_utf8_lossy(&tables.encode()?).into_owned())).await
     }
 
-    /// Raises the stored usage to that of a part, and returns whether any was lower. The caller must be a job. Cancel-safe.
+    /// Raises the stored usage to that of a part, and returns whether any was lower. With `only`, it leaves out the
+    /// other tenants. The caller must be a job. Cancel-safe.
     ///
     /// # Errors
     ///
@@ -56,10 +58,11 @@ impl UsageStore {
         &self,
         date: &str,
         content: &str,
+        only: Option<&TenantId>,
         is_dry_run: bool,
     ) -> Result<bool, UserOverridesError> {
         if is_plans(date) {
-            return Box::pin(self.import_plans(date, content, is_dry_run)).await;
+            return Box::pin(self.import_plans(date, content, only, is_dry_run)).await;
         }
         let mut tables = ByKind::<Table>::decode(Some(content.as_bytes()))
             .map_err(|error| invalid("content", error.to_string()))?;
@@ -73,7 +76,7 @@ impl UsageStore {
         }
         let mut is_changed = false;
         for kind in Kind::ALL {
-            let table = std::mem::take(&mut tables[kind]);
+            let table = select(std::mem::take(&mut tables[kind]), only);
             let imported = Box::pin(self.import_table(kind, date, table, is_dry_run)).await;
             is_changed |= imported.map_err(UserOverridesError::Unavailable)?;
         }
@@ -108,6 +111,7 @@ impl UsageStore {
         &self,
         name: &str,
         content: &str,
+        only: Option<&TenantId>,
         is_dry_run: bool,
     ) -> Result<bool, UserOverridesError> {
         let plans: Plans = decode(Some(content.as_bytes()))
@@ -117,6 +121,10 @@ impl UsageStore {
                 "",
                 "the plans have an invalid tenant; export them again",
             ));
+        }
+        let plans = Plans(select(plans.0, only));
+        if plans.0.is_empty() {
+            return Ok(false);
         }
         let stored: Plans = fetch(&self.0.store, name)
             .await
@@ -131,6 +139,11 @@ impl UsageStore {
         }
         Ok(merged != stored)
     }
+}
+
+fn select<T>(mut by_tenant: BTreeMap<String, T>, only: Option<&TenantId>) -> BTreeMap<String, T> {
+    by_tenant.retain(|id, _| only.is_none_or(|tenant| tenant.as_str() == id));
+    by_tenant
 }
 
 fn is_plans(name: &str) -> bool {

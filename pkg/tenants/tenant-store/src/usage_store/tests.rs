@@ -356,8 +356,8 @@ async fn forall_changes_and_deletions_a_backup_has_the_last_plan_of_each_day() {
     let target = open(root.path(), 60);
     for name in nodes[0].stored_dates().await.unwrap() {
         let content = nodes[0].export(&name).await.unwrap();
-        target.import(&name, &content, false).await.unwrap();
-        assert!(!target.import(&name, &content, true).await.unwrap());
+        target.import(&name, &content, None, false).await.unwrap();
+        assert!(!target.import(&name, &content, None, true).await.unwrap());
     }
     let mut got = BTreeMap::new();
     for (month, with_usage) in [(Month::of_day(0), 1), (Month::of_day(31), 0)] {

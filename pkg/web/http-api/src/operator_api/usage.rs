@@ -81,7 +81,7 @@ impl UsageQuery {
         }
         let since_ms = api
             .filter(|_| !with_former)
-            .map_or(0, |api| api.tenants.allowed_ms(tenant));
+            .map_or(0, |api| api.tenants.usage_since_ms(tenant));
         let days = store.of_tenant(tenant, month, since_ms).await;
         days.map_err(|_| {
             Rejection::new(

@@ -45,6 +45,15 @@ impl Tenants {
         self.guard.as_ref().map_or(0, |it| it.allowed_ms(tenant))
     }
 
+    /// Returns the time before which the usage of an id can be that of another customer, in milliseconds since the Unix epoch.
+    pub(crate) fn usage_since_ms(&self, tenant: &TenantId) -> u64 {
+        let restored = self
+            .guard
+            .as_ref()
+            .and_then(|it| it.accounts().usage_since_ms(tenant));
+        restored.unwrap_or_else(|| self.allowed_ms(tenant))
+    }
+
     /// Returns the tenants for which the store went back, except deleted ones.
     pub(crate) fn reverted(&self) -> Vec<TenantId> {
         let all = self.guard.iter().flat_map(|it| it.accounts().reverted());

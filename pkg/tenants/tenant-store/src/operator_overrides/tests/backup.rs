@@ -297,9 +297,12 @@ async fn forall_imports_each_tally_counts_once_with_its_highest_value() {
         target.write().await.unwrap();
         for date in source.stored_dates().await.unwrap() {
             let content = source.export(&date).await.unwrap();
-            let would_change = target.import(&date, &content, true).await.unwrap();
+            let would_change = target.import(&date, &content, None, true).await.unwrap();
             for want in [would_change, false] {
-                assert_eq!(target.import(&date, &content, false).await.unwrap(), want);
+                assert_eq!(
+                    target.import(&date, &content, None, false).await.unwrap(),
+                    want
+                );
             }
         }
         let report = target.of_month(target.this_month()).await.unwrap();
@@ -400,4 +403,118 @@ async fn own_settings_without_a_history_replace_no_later_ones() {
     target.set_own(30, Some(Attribution::default())).await;
     source.limits_at(2);
     assert!(!target.import(&source.export().await).await);
+}
+
+impl Process {
+    async fn restore(&self, part: &BackupPart, known: Tombstone) -> Result<bool, String> {
+        let (tenant, author) = (acme(), Attribution::default());
+        let plan = self.api.plan_restore(&tenant, part, known, &author).await;
+        let plan = plan.map_err(|error| error.to_string())?;
+        self.api.import(&tenant, &plan, &author).await.unwrap();
+        Ok(plan.response.is_changed)
+    }
+}
+
+#[tokio::test]
+async fn restore_brings_back_both_layers_and_the_state_but_never_a_token() {
+    let (_root, processes) = two_installations().await;
+    let (process, other) = (&processes[0], &processes[1]);
+    process.set(series(100), None).await;
+    process.set_own(20, None).await;
+    process.step(issue()).await;
+    process.suspend().await;
+    let mut part = process.export().await;
+    (part.deleted_ms, part.allowed_ms) = (3, 4);
+    let changes = process.history().await.len();
+    process.layers.delete_tenant(&acme()).await.unwrap();
+    assert_eq!(process.limits_at(2).0, 7);
+    let mut known = Tombstone {
+        deleted_ms: 7_000_000,
+        allowed_ms: 4,
+    };
+    assert_eq!(process.restore(&part, known).await, Ok(true));
+    assert_eq!(process.limits_at(3).0, 100);
+    let config = process.overrides.for_tenant(&acme());
+    assert_eq!(config.collection_interval, Duration::from_secs(20));
+    assert_eq!(process.history().await.len(), changes + 1);
+    assert_eq!(process.layers.accounts().usage_since_ms(&acme()), Some(4));
+
+    known.allowed_ms = known.deleted_ms + 1;
+    process.set(series(200), None).await;
+    assert_eq!(process.restore(&part, known).await, Ok(false));
+    assert_eq!(process.limits_at(4).0, 200);
+    // Even without the tombstones, the history shows that the token has ended.
+    let old = BackupPart {
+        content: part.content,
+        ..BackupPart::default()
+    };
+    other.import(&old).await;
+    other.import(&process.export().await).await;
+    process.import(&old).await;
+    for process in &processes {
+        let account = process.api.account(&acme()).await.unwrap();
+        assert_eq!(
+            (account.state, account.tokens),
+            (TenantState::Suspended, vec![])
+        );
+        assert_eq!(process.layers.accounts().usage_since_ms(&acme()), Some(4));
+    }
+}
+
+#[tokio::test]
+async fn restore_needs_a_later_deletion_and_an_unused_id() {
+    let (_root, processes) = two_installations().await;
+    let (source, successor) = (&processes[0], &processes[1]);
+    source.set(series(100), None).await;
+    successor.set(series(200), None).await;
+    let part = source.export().await;
+    for (name, target, [deleted_ms, allowed_ms], saved, want) in [
+        (
+            "never deleted",
+            source,
+            [0, 0],
+            [0, 0],
+            "was not deleted after",
+        ),
+        (
+            "deleted before the backup",
+            source,
+            [5, 6],
+            [5, 6],
+            "was not deleted after",
+        ),
+        (
+            "deleted in the backup",
+            source,
+            [5, 0],
+            [5, 0],
+            "from before the deletion",
+        ),
+        (
+            "incomplete deletion",
+            source,
+            [5, 0],
+            [0, 0],
+            "delete the tenant again",
+        ),
+        (
+            "another customer",
+            successor,
+            [5, 6],
+            [0, 0],
+            "another customer",
+        ),
+    ] {
+        let part = BackupPart {
+            deleted_ms: saved[0],
+            allowed_ms: saved[1],
+            ..part.clone()
+        };
+        let known = Tombstone {
+            deleted_ms,
+            allowed_ms,
+        };
+        let error = target.restore(&part, known).await.unwrap_err();
+        assert!(error.contains(want), "{name}: {error}");
+    }
 }
