@@ -7,7 +7,7 @@ use crate::api_client::{ApiClient, Request, is_not_found, path};
 use crate::options::Output;
 use crate::text_table::{Table, or_dash, progress};
 
-/// Shows the spans, bytes, series, plans and samples of all tenants in a month, or with --tenant the days of one
+/// Shows the spans, bytes, series, plans, samples and suspended days of all tenants in a month, or with --tenant the days of one
 ///
 /// Generators store these numbers periodically, by default once an hour. The report says up to when it is complete.
 #[derive(Clone, Debug, clap::Args)]
@@ -92,9 +92,15 @@ fn days(report: &TenantUsageResponse) -> String {
             it.date.as_str(),
             it.usage,
             it.plan.clone().unwrap_or_default(),
+            u64::from(it.is_suspended),
         )
     }));
-    rows.push(("total", report.usage, PlanPeriod::describe(&report.plans)));
+    rows.push((
+        "total",
+        report.usage,
+        PlanPeriod::describe(&report.plans),
+        report.suspended_days,
+    ));
     table(
         &report.month,
         "DAY",
@@ -110,6 +116,7 @@ fn tenants(report: &UsageResponse) -> String {
             it.tenant.as_str(),
             it.usage,
             PlanPeriod::describe(&it.plans),
+            it.suspended_days,
         )
     }));
     // The total is no row, because a tenant can have the id `total`.
@@ -130,7 +137,7 @@ fn tenants(report: &UsageResponse) -> String {
     table(&report.month, "TENANT", &rows, &notes)
 }
 
-fn table(month: &str, head: &str, rows: &[(&str, Usage, String)], notes: &[String]) -> String {
+fn table(month: &str, head: &str, rows: &[(&str, Usage, String, u64)], notes: &[String]) -> String {
     let table = Table::of(rows)
         .left(head, |it| it.0)
         .right("SPANS", |it| it.1.spans)
@@ -138,7 +145,8 @@ fn table(month: &str, head: &str, rows: &[(&str, Usage, String)], notes: &[Strin
         .right("MAX SERIES", |it| it.1.max_series)
         .left("PLAN", |it| or_dash(&it.2))
         .right("SAMPLES", |it| it.1.samples)
-        .right("NATIVE BUCKETS", |it| it.1.native_buckets);
+        .right("NATIVE BUCKETS", |it| it.1.native_buckets)
+        .right("SUSPENDED DAYS", |it| it.3);
     format!(
         "Usage in {month} (UTC)\n{}\n{}\n",
         table.text(),

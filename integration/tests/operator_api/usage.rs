@@ -107,7 +107,7 @@ async fn invoice_has_each_accepted_span_once_also_after_the_deletion() -> anyhow
         "{text}"
     );
     assert!(
-        csv.contains("acme,300,") && csv.trim_end().ends_with(&format!(",{samples},0")),
+        csv.contains("acme,300,") && csv.trim_end().ends_with(&format!(",{samples},0,0")),
         "{csv}"
     );
     assert!(
@@ -135,6 +135,9 @@ async fn invoice_names_the_plans_of_deleted_and_idle_customers() -> anyhow::Resu
         control(&admin, &format!("tenant create {tenant} --plan pro")).await?;
     }
     push(&spanmill.otlp_http(), &spans(0)).await?;
+    for tenant in ["globex", "initech"] {
+        control(&admin, &format!("tenant suspend {tenant}")).await?;
+    }
     for tenant in ["acme", "globex"] {
         control(&admin, &format!("tenant delete {tenant} --yes")).await?;
     }
@@ -165,6 +168,15 @@ async fn invoice_names_the_plans_of_deleted_and_idle_customers() -> anyhow::Resu
         "initech,0,0,0,pro,",
     ] {
         assert!(csv.contains(part), "{csv}");
+    }
+    let table = control(&admin, "usage --include-idle").await?;
+    for (tenant, is_suspended) in [("acme", false), ("globex", true), ("initech", true)] {
+        for (text, separator) in [(&csv, ','), (&table, ' ')] {
+            let row = text.lines().find(|it| it.starts_with(tenant)).unwrap();
+            // Midnight can add a day.
+            let days: u64 = row.rsplit(separator).next().unwrap().parse()?;
+            assert_eq!(days > 0, is_suspended, "{text}");
+        }
     }
     shows(
         &spanmill.admin("/usage?include_idle=true&sort=spans&page=1"),

@@ -123,6 +123,7 @@ impl Components {
         let view = ring.map(|it| it.view()).unwrap_or_default();
         let shared = || (common.overrides.clone(), common.stored_layers.accounts());
         let (listed, known, overrides) = (shared(), shared(), common.overrides.clone());
+        let accounts = common.stored_layers.accounts();
         // The guard refers to the generator, and so to the store.
         let guard = Arc::downgrade(&self.tenant_deletion.tenant_guard());
         UsageSources {
@@ -145,6 +146,7 @@ impl Components {
                     .upgrade()
                     .is_some_and(|guard| guard.deletion_time(it).is_some())
             }),
+            is_suspended: Box::new(move |it| accounts.is_suspended(it)),
             plan: Box::new(move |it| overrides.plan_of(it)),
         }
     }

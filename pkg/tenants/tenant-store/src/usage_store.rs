@@ -92,6 +92,8 @@ pub struct UsageSources {
     pub is_customer: LookUp<bool>,
     /// Returns whether a tenant is deleted. The runtime file can still have its settings.
     pub is_deleted: LookUp<bool>,
+    /// Returns whether a tenant is suspended.
+    pub is_suspended: LookUp<bool>,
     /// Returns the plan of a tenant.
     pub plan: LookUp<Option<String>>,
 }
@@ -137,6 +139,9 @@ struct Versioned<T> {
     /// The second half of a [`ByKind`].
     #[serde(skip_serializing_if = "Option::is_none")]
     samples: Option<T>,
+    /// The second half of a backup's part with plans.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    suspensions: Option<T>,
 }
 
 impl<T> Versioned<T> {
@@ -148,6 +153,7 @@ impl<T> Versioned<T> {
             format: FORMAT,
             usage,
             samples,
+            suspensions: None,
         };
         serde_json::to_vec(&document).map_err(invalid)
     }

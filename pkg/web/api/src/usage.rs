@@ -74,6 +74,9 @@ pub struct PlanPeriod {
     pub days: u64,
     /// The usage on these days.
     pub usage: Usage,
+    /// The number of these days at whose end the tenant was suspended.
+    #[serde(default)]
+    pub suspended_days: u64,
 }
 
 /// One tenant of a month.
@@ -86,6 +89,9 @@ pub struct TenantUsage {
     /// Its plans in the month, oldest first.
     #[serde(default)]
     pub plans: Vec<PlanPeriod>,
+    /// The number of days at whose end it was suspended. Today counts while it is suspended.
+    #[serde(default)]
+    pub suspended_days: u64,
 }
 
 /// The stored usage of one tenant in a month.
@@ -102,6 +108,9 @@ pub struct TenantUsageResponse {
     /// Its plans in the month, oldest first.
     #[serde(default)]
     pub plans: Vec<PlanPeriod>,
+    /// The number of days at whose end it was suspended. Today counts while it is suspended.
+    #[serde(default)]
+    pub suspended_days: u64,
     /// Up to when the numbers are complete.
     #[serde(default)]
     pub completeness: Completeness,
@@ -116,6 +125,9 @@ pub struct DayUsage {
     pub usage: Usage,
     /// The last plan of that day, if the tenant had one.
     pub plan: Option<String>,
+    /// Whether the tenant was suspended at the end of that day.
+    #[serde(default)]
+    pub is_suspended: bool,
 }
 
 impl Usage {
@@ -142,18 +154,19 @@ impl UsageResponse {
     /// Returns the month as CSV. A name that a spreadsheet would convert begins with an apostrophe.
     pub fn to_csv(&self) -> String {
         let mut csv =
-            "tenant,spans,bytes,max_series,plan,plan_days,complete_until,is_final,samples,native_buckets\r\n".to_owned();
+            "tenant,spans,bytes,max_series,plan,plan_days,complete_until,is_final,samples,native_buckets,suspended_days\r\n".to_owned();
         for TenantUsage {
             tenant,
             usage,
             plans,
+            suspended_days,
         } in &self.tenants
         {
             let days = Vec::from_iter(plans.iter().map(|it| format!("{}:{}", it.plan, it.days)));
             // Writing to a string does not fail.
             let _ = write!(
                 csv,
-                "{},{},{},{},{},{},{},{},{},{}",
+                "{},{},{},{},{},{},{},{},{},{},{suspended_days}",
                 cell(tenant),
                 usage.spans,
                 usage.bytes,
@@ -275,6 +288,7 @@ mod tests {
                         days: 3,
                         ..PlanPeriod::default()
                     }],
+                    suspended_days: 2,
                 }];
                 let csv = UsageResponse {
                     tenants,
@@ -284,7 +298,7 @@ mod tests {
                 assert_eq!(
                     csv,
                     format!(
-                        "tenant,spans,bytes,max_series,plan,plan_days,complete_until,is_final,samples,native_buckets\r\n{mark}{id},0,0,0,'-1,'-1:3,,false,7,8\r\n"
+                        "tenant,spans,bytes,max_series,plan,plan_days,complete_until,is_final,samples,native_buckets,suspended_days\r\n{mark}{id},0,0,0,'-1,'-1:3,,false,7,8,2\r\n"
                     )
                 );
             }

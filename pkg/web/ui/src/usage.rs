@@ -20,7 +20,7 @@ const PAGE_SIZE: usize = 100;
 const REPORT: &str = "usage";
 
 const NAME: Column = Column::new("name", "Tenant", "");
-const NUMBERS: [Column; 5] = [
+const NUMBERS: [Column; 6] = [
     Column::new("spans", "Spans", ""),
     Column::new("bytes", "Bytes", ""),
     Column::new("series", "Most series", ""),
@@ -30,6 +30,11 @@ const NUMBERS: [Column; 5] = [
         "Native buckets",
         "Buckets with counts in the samples of native histograms",
     ),
+    Column::new(
+        "suspended_days",
+        "Suspended days",
+        "Days at whose end the tenant was suspended",
+    ),
 ];
 
 /// The number of these columns that come before the plan, as in CSV.
@@ -38,7 +43,7 @@ const BEFORE_PLAN: usize = 3;
 /// The part of a report that the page shows.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// `spans`, `bytes`, `series`, `samples` or `native_buckets`; anything else is `name`.
+    /// `spans`, `bytes`, `series`, `samples`, `native_buckets` or `suspended_days`; anything else is `name`.
     pub sort: String,
     /// The number of the page, from 1. The nearest one is shown if it does not exist.
     pub page: usize,
@@ -65,7 +70,7 @@ pub fn page(frame: &Frame, report: &UsageResponse, view: &View) -> String {
     let mut rows = Vec::from_iter(&report.tenants);
     if let Some((index, _)) = column {
         // The sort is stable, so equal numbers stay in the order of their ids on all pages.
-        rows.sort_by_key(|it| Reverse(numbers(it.usage).get(index).copied()));
+        rows.sort_by_key(|it| Reverse(numbers(it.usage, it.suspended_days).get(index).copied()));
     }
     let pages = rows.len().div_ceil(PAGE_SIZE).max(1);
     let page = view.page.clamp(1, pages);
@@ -121,7 +126,9 @@ fn form(month: &str, sort: &str, view: &View) -> Markup {
 
 fn table(report: &UsageResponse, rows: &[&TenantUsage], link: &Link, sort: &str) -> Markup {
     let head = |column: Column| column.head(link.clone(), sort, REPORT);
-    let total = numbers(report.total).map(|it| html! { td.number { strong { (exact(it)) } } });
+    let suspended_days = report.tenants.iter().map(|it| it.suspended_days).sum();
+    let total = numbers(report.total, suspended_days)
+        .map(|it| html! { td.number { strong { (exact(it)) } } });
     html! {
         div.scroll { table {
             caption.hidden { "Usage and plans of each tenant" }
@@ -138,7 +145,8 @@ fn table(report: &UsageResponse, rows: &[&TenantUsage], link: &Link, sort: &str)
 }
 
 fn tenant_row(row: &TenantUsage) -> Markup {
-    let numbers = numbers(row.usage).map(|it| html! { td.number { (exact(it)) } });
+    let numbers =
+        numbers(row.usage, row.suspended_days).map(|it| html! { td.number { (exact(it)) } });
     let plan = html! { td { @if row.plans.is_empty() { "–" } @else { (PlanPeriod::describe(&row.plans)) } } };
     html! { tr { th scope="row" { (name(&row.tenant)) } (cells(&numbers, &plan)) } }
 }
@@ -153,13 +161,14 @@ fn cells(numbers: &[Markup], plan: &Markup) -> Markup {
     }
 }
 
-fn numbers(usage: Usage) -> [u64; 5] {
+fn numbers(usage: Usage, suspended_days: u64) -> [u64; 6] {
     [
         usage.spans,
         usage.bytes,
         usage.max_series,
         usage.samples,
         usage.native_buckets,
+        suspended_days,
     ]
 }
 
@@ -178,6 +187,7 @@ mod tests {
                 ..Usage::default()
             },
             plans: Vec::new(),
+            suspended_days: 7,
         }));
         let report = UsageResponse {
             month: "2026-01".to_owned(),
@@ -196,6 +206,8 @@ mod tests {
             "customer-000",
             ">5,050<",
             r#"<td></td><td class="number"><strong>10,100</strong></td><td class="number"><strong>15,150<"#,
+            ">7</td></tr>",
+            ">707</strong></td></tr>",
             "Page 2 of 2",
             "<option>2025-12<",
             "/usage?month=2026-01&include_idle=true&sort=spans&page=1",

@@ -1,5 +1,6 @@
 //! Exports and imports the objects of days, months and plans. An import is one more writer, which merges as all do.
-//! The part of a day or a month has both of its objects, so version 0.3.0 can import its spans.
+//! The part of a day or a month has both of its objects, so version 0.3.0 can import its spans. In the same way, the
+//! part with plans has the suspensions.
 //! The progress of generators is left out, because another installation has other generators.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,8 +10,8 @@ use model::TenantId;
 use overrides::UserOverridesError;
 
 use super::kinds::{ByKind, Kind};
-use super::plans::{Plans, SUFFIX};
-use super::{Month, Table, UsageStore, decode, encode, fetch, key, parse_day, raise_table};
+use super::plans::{self, Plans, SUFFIX};
+use super::{FORMAT, Month, Table, UsageStore, Versioned, fetch, key, parse_day, raise_table};
 use crate::error::invalid;
 
 impl UsageStore {
@@ -26,7 +27,9 @@ impl UsageStore {
             let name = key.as_str();
             name.strip_suffix(Kind::Samples.suffix()).unwrap_or(name)
         });
-        let dates = BTreeSet::from_iter(names.filter(|name| is_date(name) || is_plans(name)));
+        let dates = BTreeSet::from_iter(
+            names.filter(|name| is_date(name) || month_of_plans(name).is_some()),
+        );
         Ok(dates.into_iter().map(str::to_owned).collect())
     }
 
@@ -36,10 +39,16 @@ impl UsageStore {
     ///
     /// If the store fails, or the object is damaged.
     pub async fn export(&self, date: &str) -> Result<String, StoreError> {
-        if is_plans(date) {
-            let plans: Plans = fetch(&self.0.store, date).await?;
-            return blocking(move || Ok(String::from_utf8_lossy(&encode(&plans)?).into_owned()))
-                .await;
+        if let Some([plans, suspensions]) = month_of_plans(date).map(plans::names) {
+            let usage: Plans = fetch(&self.0.store, &plans).await?;
+            let suspensions: Plans = fetch(&self.0.store, &suspensions).await?;
+            let part = Versioned {
+                format: FORMAT,
+                usage,
+                samples: None,
+                suspensions: Some(suspensions).filter(|it| !it.0.is_empty()),
+            };
+            return blocking(move || serde_json::to_string(&part).map_err(super::invalid)).await;
         }
         let mut tables = ByKind::<Table>::default();
         for kind in Kind::ALL {
@@ -61,8 +70,8 @@ impl UsageStore {
         only: Option<&TenantId>,
         is_dry_run: bool,
     ) -> Result<bool, UserOverridesError> {
-        if is_plans(date) {
-            return Box::pin(self.import_plans(date, content, only, is_dry_run)).await;
+        if let Some(month) = month_of_plans(date) {
+            return Box::pin(self.import_plans(month, content, only, is_dry_run)).await;
         }
         let mut tables = ByKind::<Table>::decode(Some(content.as_bytes()))
             .map_err(|error| invalid("content", error.to_string()))?;
@@ -109,32 +118,44 @@ impl UsageStore {
 
     async fn import_plans(
         &self,
-        name: &str,
+        month: Month,
         content: &str,
         only: Option<&TenantId>,
         is_dry_run: bool,
     ) -> Result<bool, UserOverridesError> {
-        let plans: Plans = decode(Some(content.as_bytes()))
+        let part = Versioned::<Plans>::decode(content.as_bytes())
             .map_err(|error| invalid("content", error.to_string()))?;
-        if plans.0.keys().any(|tenant| key(tenant).is_err()) {
+        let objects = [part.usage, part.suspensions.unwrap_or_default()];
+        let mut tenants = objects.iter().flat_map(|it| it.0.keys());
+        if tenants.any(|tenant| key(tenant).is_err()) {
             return Err(invalid(
                 "",
                 "the plans have an invalid tenant; export them again",
             ));
         }
-        let plans = Plans(select(plans.0, only));
+        let mut is_changed = false;
+        for (name, plans) in plans::names(month).into_iter().zip(objects) {
+            let plans = Plans(select(plans.0, only));
+            let imported = self.import_observations(&name, plans, is_dry_run).await;
+            is_changed |= imported.map_err(UserOverridesError::Unavailable)?;
+        }
+        Ok(is_changed)
+    }
+
+    async fn import_observations(
+        &self,
+        name: &str,
+        plans: Plans,
+        is_dry_run: bool,
+    ) -> Result<bool, StoreError> {
         if plans.0.is_empty() {
             return Ok(false);
         }
-        let stored: Plans = fetch(&self.0.store, name)
-            .await
-            .map_err(UserOverridesError::Unavailable)?;
+        let stored: Plans = fetch(&self.0.store, name).await?;
         let mut merged = stored.clone();
         merged.merge(&plans);
         if !is_dry_run {
-            self.write_plans(name, plans)
-                .await
-                .map_err(UserOverridesError::Unavailable)?;
+            self.write_plans(name, plans).await?;
             self.0.cached.lock().clear();
         }
         Ok(merged != stored)
@@ -146,8 +167,8 @@ fn select<T>(mut by_tenant: BTreeMap<String, T>, only: Option<&TenantId>) -> BTr
     by_tenant
 }
 
-fn is_plans(name: &str) -> bool {
-    name.strip_suffix(SUFFIX).and_then(Month::parse).is_some()
+fn month_of_plans(name: &str) -> Option<Month> {
+    name.strip_suffix(SUFFIX).and_then(Month::parse)
 }
 
 fn is_date(text: &str) -> bool {

@@ -1,5 +1,8 @@
 //! The plan of each tenant on each day, as last-writer-wins registers. They have an object of their own for each
 //! month, because version 0.2.0 would drop them when it rewrites the usage.
+//!
+//! The observations of suspended tenants are also in a second object, because version 0.3.0 would drop a flag in the
+//! first. A day is suspended if no later observation has replaced such a one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +19,9 @@ const LOG_TARGET: &str = "spanmill_overrides::usage_store::plans";
 
 /// The end of the name of a month's object. With the month in front, all versions remove it together with the usage.
 pub(super) const SUFFIX: &str = "-plans";
+
+/// The same for the object with the observations of suspended tenants.
+const SUSPENSIONS_SUFFIX: &str = "-suspensions";
 
 /// The time for which the plan before a deletion outranks later ones, in milliseconds. A generator can see that the
 /// stored settings are gone before it knows of the deletion, and then notes the plan of the runtime file.
@@ -39,21 +45,35 @@ pub(super) struct Plans(pub(super) BTreeMap<String, Vec<(Observation, u32)>>);
 /// The observations of this process.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
-    /// The last one of each tenant, and its last day.
-    last: BTreeMap<TenantId, (Observation, u32)>,
+    last: BTreeMap<TenantId, Last>,
     /// Those that the store has not confirmed, by the name of their object.
     pub(super) unwritten: BTreeMap<String, Plans>,
+}
+
+/// The last observation of a tenant.
+#[derive(Debug)]
+struct Last {
+    observation: Observation,
+    is_suspended: bool,
+    /// Its last day since the Unix epoch.
+    day: u32,
 }
 
 impl Observed {
     fn was_customer(&self, tenant: &TenantId, day: u32) -> bool {
         let last = self.last.get(tenant);
-        last.is_some_and(|(it, last_day)| it.is_customer && *last_day == day)
+        last.is_some_and(|it| it.observation.is_customer && it.day == day)
     }
 
-    fn add(&mut self, tenant: &TenantId, observation: Observation, day: u32) {
+    fn add(&mut self, tenant: &TenantId, observation: Observation, is_suspended: bool, day: u32) {
         let month = Month::of_day(day);
         let days = bit(day.saturating_sub(month.days().start));
+        if is_suspended {
+            let suspensions = self.unwritten.entry(format!("{month}{SUSPENSIONS_SUFFIX}"));
+            suspensions
+                .or_default()
+                .add(tenant.as_str(), observation.clone(), days);
+        }
         let plans = self.unwritten.entry(format!("{month}{SUFFIX}"));
         plans.or_default().add(tenant.as_str(), observation, days);
     }
@@ -85,12 +105,22 @@ impl Plans {
 
     /// Returns the plan of a tenant on a day of the month, counted from 0.
     pub(super) fn on(&self, tenant: &str, index: u32) -> Option<&str> {
+        Some(self.observation(tenant, index)?.plan.as_str()).filter(|plan| !plan.is_empty())
+    }
+
+    /// Returns whether the observation that counts on a day is one of `suspensions`.
+    pub(super) fn is_suspended(&self, suspensions: &Self, tenant: &str, index: u32) -> bool {
+        let suspended = suspensions.observation(tenant, index);
+        suspended.is_some() && suspended >= self.observation(tenant, index)
+    }
+
+    fn observation(&self, tenant: &str, index: u32) -> Option<&Observation> {
         let (observation, _) = self
             .0
             .get(tenant)?
             .iter()
             .find(|it| it.1 & bit(index) != 0)?;
-        Some(observation.plan.as_str()).filter(|plan| !plan.is_empty())
+        Some(observation)
     }
 }
 
@@ -111,7 +141,7 @@ impl UsageStore {
             .plans
             .lock()
             .last
-            .retain(|_, (_, day)| *day + 1 >= today);
+            .retain(|_, last| last.day + 1 >= today);
     }
 
     /// Adds a tenant's present plan to the next batch. For an earlier day it counts only if no other one is known.
@@ -125,28 +155,37 @@ impl UsageStore {
             plan: (sources.plan)(tenant).unwrap_or_default(),
             ..Observation::default()
         };
+        let mut is_suspended = false;
         if day == self.today() {
             // A tenant whose only setting is undone stays a customer for the day, or the undone plan would win.
             seen.is_customer = ((sources.is_customer)(tenant)
                 || observed.was_customer(tenant, day))
                 && !(sources.is_deleted)(tenant);
             seen.since_ms = self.now_ms();
+            is_suspended = seen.is_customer && (sources.is_suspended)(tenant);
             match observed.last.get(tenant) {
-                Some((last, last_day))
-                    if last.plan == seen.plan && last.is_customer == seen.is_customer =>
+                Some(last)
+                    if last.observation.plan == seen.plan
+                        && last.observation.is_customer == seen.is_customer
+                        && last.is_suspended == is_suspended =>
                 {
-                    if *last_day == day {
+                    if last.day == day {
                         return;
                     }
-                    seen.since_ms = last.since_ms;
+                    seen.since_ms = last.observation.since_ms;
                 }
-                Some((last, _)) => seen.since_ms = seen.since_ms.max(last.since_ms + 1),
+                Some(last) => seen.since_ms = seen.since_ms.max(last.observation.since_ms + 1),
                 None => {}
             }
-            observed.last.insert(tenant.clone(), (seen.clone(), day));
+            let last = Last {
+                observation: seen.clone(),
+                is_suspended,
+                day,
+            };
+            observed.last.insert(tenant.clone(), last);
         }
         if seen.is_customer || !seen.plan.is_empty() {
-            observed.add(tenant, seen, day);
+            observed.add(tenant, seen, is_suspended, day);
         }
     }
 
@@ -163,7 +202,11 @@ impl UsageStore {
                 since_ms: self.now_ms() + DELETION_LEAD_MS,
                 plan: (sources.plan)(tenant).unwrap_or_default(),
             };
-            self.0.plans.lock().add(tenant, last, self.today());
+            let is_suspended = (sources.is_suspended)(tenant);
+            self.0
+                .plans
+                .lock()
+                .add(tenant, last, is_suspended, self.today());
         }
     }
 
@@ -191,12 +234,15 @@ impl UsageStore {
 
     /// Lets the plan of a tenant that is allowed again outrank the one before its deletion.
     pub(super) fn observe_deletion(&self, tenant: &TenantId) {
-        let deleted = Observation {
-            since_ms: self.now_ms() + DELETION_LEAD_MS,
-            ..Observation::default()
+        let deleted = Last {
+            observation: Observation {
+                since_ms: self.now_ms() + DELETION_LEAD_MS,
+                ..Observation::default()
+            },
+            is_suspended: false,
+            day: self.today(),
         };
-        let last = &mut self.0.plans.lock().last;
-        last.insert(tenant.clone(), (deleted, self.today()));
+        self.0.plans.lock().last.insert(tenant.clone(), deleted);
     }
 
     /// Returns the tenants that have an account or settings now.
@@ -223,6 +269,11 @@ impl UsageStore {
         unwritten.retain(|_, plans| !plans.0.is_empty());
         Ok(())
     }
+}
+
+/// Returns the names of a month's objects with plans and with suspensions.
+pub(super) fn names(month: Month) -> [String; 2] {
+    [SUFFIX, SUSPENSIONS_SUFFIX].map(|suffix| format!("{month}{suffix}"))
 }
 
 fn bit(index: u32) -> u32 {

@@ -43,6 +43,7 @@ pub(super) struct OpenMonth {
     progress: Arc<Progress>,
     tables: ByKind<OpenTable>,
     plans: Option<SortedObject>,
+    suspensions: Option<SortedObject>,
 }
 
 /// The objects of one kind of tallies in a month.
@@ -63,7 +64,17 @@ struct StoredMonth {
     days: std::ops::Range<u32>,
     tables: ByKind<Table>,
     plans: Plans,
+    suspensions: Plans,
     progress: Arc<Progress>,
+}
+
+/// The plan and the state of a tenant at the end of a day.
+#[derive(Debug)]
+struct DayTerms {
+    /// The day since the Unix epoch.
+    day: u64,
+    plan: Option<String>,
+    is_suspended: bool,
 }
 
 impl UsageStore {
@@ -97,10 +108,11 @@ impl UsageStore {
             }
         }
         let tenants = Vec::from_iter(ids.into_iter().map(|tenant| {
-            let daily = stored.daily(&tenant);
+            let (daily, terms) = (stored.daily(&tenant), self.terms(&stored, &tenant, 0));
             TenantUsage {
                 usage: sum(daily.values()),
-                plans: self.periods(&stored, &tenant, &daily, 0),
+                plans: periods(&terms, &daily),
+                suspended_days: suspended_days(&terms),
                 tenant,
             }
         }));
@@ -129,16 +141,14 @@ impl UsageStore {
         let stored = Box::pin(self.search(tenant, month)).await?;
         let first_day = since_ms / DAY_MS;
         let daily = stored.daily(tenant.as_str()).split_off(&first_day);
-        let plans = self.periods(&stored, tenant.as_str(), &daily, first_day);
+        let terms = self.terms(&stored, tenant.as_str(), first_day);
         let days = daily.iter().map(|(&day, &usage)| {
-            let date = date(day);
-            let period = plans
-                .iter()
-                .find(|it| it.first_day <= date && date <= it.last_day);
+            let terms = terms.iter().find(|it| it.day == day);
             DayUsage {
-                date,
+                date: date(day),
                 usage,
-                plan: period.map(|it| it.plan.clone()),
+                plan: terms.and_then(|it| it.plan.clone()),
+                is_suspended: terms.is_some_and(|it| it.is_suspended),
             }
         });
         Ok(TenantUsageResponse {
@@ -146,40 +156,42 @@ impl UsageStore {
             month: month.to_string(),
             usage: sum(daily.values()),
             days: days.collect(),
-            plans,
+            plans: periods(&terms, &daily),
+            suspended_days: suspended_days(&terms),
             completeness: stored.completeness(),
         })
     }
 
-    /// Joins the consecutive days on which a tenant had the same plan.
-    fn periods(
-        &self,
-        stored: &StoredMonth,
-        tenant: &str,
-        daily: &DailyUsage,
-        first_day: u64,
-    ) -> Vec<PlanPeriod> {
-        // A customer's plan of today need not wait for a batch.
+    /// Returns the plan and the state of a tenant on each day of a month, from `first_day` on.
+    fn terms(&self, stored: &StoredMonth, tenant: &str, first_day: u64) -> Vec<DayTerms> {
+        // A customer's plan and state of today need not wait for a batch.
         let present = (self.0.sources.get().zip(key(tenant).ok()))
-            .filter(|(sources, id)| (sources.is_customer)(id) && !(sources.is_deleted)(id))
-            .map(|(sources, id)| (sources.plan)(&id));
+            .filter(|(sources, id)| (sources.is_customer)(id) && !(sources.is_deleted)(id));
         let today = self.today();
-        let days = stored.days.clone().map(|day| match &present {
-            Some(plan) if day == today => (u64::from(day), plan.as_deref()),
-            _ => (day.into(), stored.plans.on(tenant, day - stored.days.start)),
+        let days = stored
+            .days
+            .clone()
+            .filter(|day| u64::from(*day) >= first_day);
+        let terms = days.map(|day| {
+            let index = day - stored.days.start;
+            let (plan, is_suspended) = match &present {
+                Some((sources, id)) if day == today => {
+                    ((sources.plan)(id), (sources.is_suspended)(id))
+                }
+                _ => (
+                    stored.plans.on(tenant, index).map(str::to_owned),
+                    stored
+                        .plans
+                        .is_suspended(&stored.suspensions, tenant, index),
+                ),
+            };
+            DayTerms {
+                day: day.into(),
+                plan,
+                is_suspended,
+            }
         });
-        let days = Vec::from_iter(days.filter(|it| it.0 >= first_day));
-        let periods = days.chunk_by(|a, b| a.1 == b.1).filter_map(|days| {
-            let (&(first, plan), &(last, _)) = (days.first()?, days.last()?);
-            Some(PlanPeriod {
-                plan: plan?.to_owned(),
-                first_day: date(first),
-                last_day: date(last),
-                days: last - first + 1,
-                usage: sum(daily.range(first..=last).map(|(_, usage)| usage)),
-            })
-        });
-        periods.collect()
+        terms.collect()
     }
 
     /// Returns the generators that are overdue or lost, and may have usage of the month.
@@ -262,36 +274,39 @@ impl OpenMonth {
     /// Opens the objects in the order of [`StoredMonth::read`].
     async fn open(store: &Store, blocks: &BlockCache, month: Month) -> Result<Self, StoreError> {
         let progress = read_progress(store).await?;
-        let name = month.to_string();
         let (spans, samples) = tokio::try_join!(
             Box::pin(OpenTable::open(store, blocks, Kind::Spans, month)),
             Box::pin(OpenTable::open(store, blocks, Kind::Samples, month)),
+        )?;
+        let names = plans::names(month);
+        let (plans, suspensions) = tokio::try_join!(
+            Box::pin(SortedObject::open(store, blocks, &names[0])),
+            Box::pin(SortedObject::open(store, blocks, &names[1])),
         )?;
         Ok(Self {
             month,
             progress,
             tables: ByKind { spans, samples },
-            plans: SortedObject::open(store, blocks, &(name + plans::SUFFIX)).await?,
+            plans,
+            suspensions,
         })
     }
 
     async fn of_tenant(&self, tenant: &TenantId) -> Result<StoredMonth, StoreError> {
-        let plans = async {
-            match &self.plans {
-                Some(plans) => plans.find(tenant).await,
-                None => Ok(None),
-            }
-        };
         let ByKind { spans, samples } = &self.tables;
-        let (spans, samples, plans) =
-            tokio::try_join!(spans.rows(tenant), samples.rows(tenant), plans)?;
+        let (spans, samples, plans, suspensions) = tokio::try_join!(
+            spans.rows(tenant),
+            samples.rows(tenant),
+            find_plans(self.plans.as_ref(), tenant),
+            find_plans(self.suspensions.as_ref(), tenant),
+        )?;
         let [spans, samples] =
             [spans, samples].map(|rows| Table::from([(tenant.to_string(), rows)]));
-        let plans = plans.map(|it| (tenant.to_string(), it));
         Ok(StoredMonth {
             days: self.month.days(),
             tables: ByKind { spans, samples },
-            plans: Plans(BTreeMap::from_iter(plans)),
+            plans,
+            suspensions,
             progress: Arc::clone(&self.progress),
         })
     }
@@ -338,11 +353,12 @@ impl StoredMonth {
             let stored = Box::pin(store.get(&key(&kind.object(&name))?)).await?;
             tables[kind] = table_of(store, kind, &name, stored.as_ref()).await?;
         }
-        let plans = fetch(store, &(name + plans::SUFFIX)).await?;
+        let [plans, suspensions] = plans::names(month);
         Ok(Self {
             days: month.days(),
             tables,
-            plans,
+            plans: fetch(store, &plans).await?,
+            suspensions: fetch(store, &suspensions).await?,
             progress,
         })
     }
@@ -364,6 +380,36 @@ impl StoredMonth {
             is_final: self.progress.complete_ms >= end_ms,
         }
     }
+}
+
+async fn find_plans(object: Option<&SortedObject>, tenant: &TenantId) -> Result<Plans, StoreError> {
+    let found = match object {
+        Some(object) => object.find(tenant).await?,
+        None => None,
+    };
+    Ok(Plans(BTreeMap::from_iter(
+        found.map(|it| (tenant.to_string(), it)),
+    )))
+}
+
+/// Joins the consecutive days on which a tenant had the same plan.
+fn periods(terms: &[DayTerms], daily: &DailyUsage) -> Vec<PlanPeriod> {
+    let periods = terms.chunk_by(|a, b| a.plan == b.plan).filter_map(|days| {
+        let (first, last) = (days.first()?, days.last()?);
+        Some(PlanPeriod {
+            plan: first.plan.clone()?,
+            first_day: date(first.day),
+            last_day: date(last.day),
+            days: last.day - first.day + 1,
+            usage: sum(daily.range(first.day..=last.day).map(|(_, usage)| usage)),
+            suspended_days: suspended_days(days),
+        })
+    });
+    periods.collect()
+}
+
+fn suspended_days(terms: &[DayTerms]) -> u64 {
+    terms.iter().map(|it| u64::from(it.is_suspended)).sum()
 }
 
 /// Adds up the days of one tenant.

@@ -298,6 +298,16 @@ async fn damaged_day_is_reported_and_fails_only_its_tenants() {
 type Plan = Arc<Mutex<Option<&'static str>>>;
 
 fn generator(root: &Path, node: usize, clock: &Clock, plan: &Plan) -> UsageStore {
+    suspending_generator(root, node, clock, plan, Arc::default())
+}
+
+fn suspending_generator(
+    root: &Path,
+    node: usize,
+    clock: &Clock,
+    plan: &Plan,
+    is_suspended: Arc<Mutex<bool>>,
+) -> UsageStore {
     let (mut shared, storage) = (StoreConfig::default(), root.join(node.to_string()));
     shared.local.path = root.join("store");
     for directory in [&storage, &shared.local.path] {
@@ -320,6 +330,7 @@ fn generator(root: &Path, node: usize, clock: &Clock, plan: &Plan) -> UsageStore
         customers: Box::new(move || Vec::from_iter(own(&listed).map(|_| TenantId::single()))),
         is_customer: Box::new(move |_| own(&known).is_some()),
         is_deleted: Box::new(move |_| deleted.lock().is_none()),
+        is_suspended: Box::new(move |_| *is_suspended.lock()),
         plan: Box::new(move |_| Some(plan.lock().unwrap_or("default").to_owned())),
     });
     store
@@ -374,6 +385,68 @@ async fn forall_changes_and_deletions_a_backup_has_the_last_plan_of_each_day() {
         }
     }
     assert_eq!(got, want);
+}
+
+#[tokio::test]
+async fn forall_suspensions_a_backup_has_the_last_state_of_each_day() {
+    let (mut random, root) = (StdRng::seed_from_u64(1), tempfile::tempdir().unwrap());
+    let (clock, plan, tenant) = (Clock::manual(0), Plan::default(), TenantId::single());
+    let state = Arc::<Mutex<bool>>::default();
+    let start = |node| suspending_generator(root.path(), node, &clock, &plan, Arc::clone(&state));
+    let (mut nodes, mut want) = ([start(0), start(1)], BTreeMap::new());
+    for step in 0..31 * 3 {
+        clock.set(step * 8 * 3_600_000_000_000);
+        let (node, day) = (random.random_range(0..2), nodes[0].today());
+        *plan.lock() = Some(if day < 10 { "free" } else { "pro" });
+        *state.lock() ^= random.random_bool(0.4);
+        want.insert(day, *state.lock());
+        nodes.iter().for_each(UsageStore::observe_customers);
+        nodes[node].offer(&tenant, day, step, ONE_SPAN);
+        match random.random_range(0..6) {
+            0 => nodes[node].write().await.unwrap(),
+            1 => {
+                nodes[node].save_unwritten().await;
+                nodes[node] = start(node);
+            }
+            _ => {}
+        }
+    }
+    nodes[1].write().await.unwrap();
+    let (target, month) = (open(root.path(), 60), Month::of_day(0));
+    for name in nodes[0].stored_dates().await.unwrap() {
+        // Version 0.3.0 rejects a part with an unknown name.
+        assert!(!name.contains("suspensions"));
+        let content = nodes[0].export(&name).await.unwrap();
+        target.import(&name, &content, None, false).await.unwrap();
+    }
+    let count = |days| want.range(days).map(|it| u64::from(*it.1)).sum::<u64>();
+    let own = target.of_tenant(&tenant, month, 0).await.unwrap();
+    assert!(own.days.iter().map(|it| &it.is_suspended).eq(want.values()));
+    let row = target.of_month(month).await.unwrap().tenants.remove(0);
+    assert_eq!([own.suspended_days, row.suspended_days], [count(0..31); 2]);
+    let by_plan = Vec::from_iter(row.plans.iter().map(|it| it.suspended_days));
+    assert_eq!(by_plan, [count(0..10), count(10..31)]);
+}
+
+#[tokio::test]
+async fn day_of_a_deletion_stays_suspended() {
+    let (root, clock) = (tempfile::tempdir().unwrap(), Clock::manual(0));
+    let (plan, state) = (
+        Arc::new(Mutex::new(Some("pro"))),
+        Arc::new(Mutex::new(true)),
+    );
+    let store = suspending_generator(root.path(), 0, &clock, &plan, Arc::clone(&state));
+    store.note_last_plan(&TenantId::single());
+    // The account is gone before the generator knows of the deletion.
+    *state.lock() = false;
+    store.observe_customers();
+    *plan.lock() = None;
+    store.write().await.unwrap();
+    let report = store.report(store.this_month(), true).await.unwrap();
+    assert_eq!(report.tenants[0].suspended_days, 1);
+    let part = store.export("1970-01-plans").await.unwrap();
+    let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "usage-suspensions");
+    format.check(1, part.as_bytes()).unwrap();
 }
 
 #[tokio::test]

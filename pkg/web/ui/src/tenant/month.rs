@@ -41,6 +41,7 @@ fn chart(month: &TenantUsageResponse) -> Markup {
             @if month.usage.native_buckets > 0 { " and " (counted(month.usage.native_buckets, "native bucket")) }
             ". "
             @if month.plans.len() > 1 { "Plans: " (PlanPeriod::describe(&month.plans)) ". " }
+            @if month.suspended_days > 0 { "Suspended on " (counted(month.suspended_days, "day")) ". " }
             span.dim { (month.completeness.describe()) }
         }
         div.month-axis { span { "Spans per day (UTC)" } span { "highest: " (exact(most)) } }

@@ -154,6 +154,7 @@ fn customer_sees_plan_limits_and_month_without_internal_words() {
     let day = api::usage::DayUsage {
         date: "2026-02-03".to_owned(),
         plan: None,
+        is_suspended: false,
         usage: api::usage::Usage {
             spans: 9,
             ..Default::default()
