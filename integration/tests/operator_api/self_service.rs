@@ -6,6 +6,7 @@ use prost::Message as _;
 use spanmill_integration::traces::{Traces, text_attribute};
 
 use super::accounts::expect;
+use super::backup::control;
 use super::*;
 
 const OPERATORS: &str = "token-of-operators";
@@ -24,6 +25,7 @@ async fn start() -> anyhow::Result<Spanmill> {
             {"name": "acme/file", "bearer_hash": hash_token("acme"), "tenants": ["acme"], "roles": ["write", "read", "admin"]},
             {"name": "sso", "bearer_hash": hash_token("proxy"), "groups": [
                 {"name": "acme", "tenants": ["acme"], "roles": ["read", "admin"]},
+                {"name": "staff", "tenants": ["*"], "roles": ["read", "admin"]},
                 {"name": "hooli", "tenants": ["hooli"], "roles": ["read", "spans"]},
             ]},
         ]},
@@ -206,6 +208,123 @@ async fn tenant_manages_only_tokens_within_its_own_rights() -> anyhow::Result<()
         assert!(log.contains(&format!("{field}={id}")), "{log}");
     }
     Ok(())
+}
+
+/// Sends a form that issues a token, and returns the secret.
+async fn secret_of(request: RequestBuilder) -> anyhow::Result<String> {
+    let page = text_of(request).await?;
+    let (_, rest) = page.split_once(r#"<code id="token">"#).unwrap();
+    Ok(rest.split_once('<').unwrap().0.to_owned())
+}
+
+#[tokio::test]
+async fn end_of_a_leaked_token_names_or_revokes_those_that_it_issued() -> anyhow::Result<()> {
+    let spanmill = start().await?;
+    let send = |token: &str, body: &str| form(&spanmill, "/own-tokens", body).bearer_auth(token);
+    let reads = |token: &str| client().get(spanmill.api("/own-tokens")).bearer_auth(token);
+    let (url, mut revoked) = (spanmill.admin(""), Vec::new());
+    for way in ["revoke-token", "rotate-token", "form"] {
+        let leaked = operate(&spanmill, "tokens", json!({"roles": ["read", "admin"]})).await?;
+        let [id, secret] = ["id", "token"].map(|key| leaked[key].as_str().unwrap());
+        let child = secret_of(send(secret, "step=issue&read=on&admin=on&name=child")).await?;
+        let last = secret_of(send(&child, "step=issue&read=on&admin=on&name=last")).await?;
+        let command = format!("tenant {way} acme --id {id}");
+        let text = match way {
+            "revoke-token" => {
+                let warned = control(&url, &command).await?;
+                assert!(warned.contains("(last). If it has leaked"), "{warned}");
+                expect(reads(&last), 200, "name=\"revoke_issued\"").await?;
+                control(&url, &format!("{command} --revoke-issued")).await?
+            }
+            "rotate-token" => control(&url, &format!("{command} --revoke-issued")).await?,
+            _ => {
+                text_of(send(
+                    "acme",
+                    &format!("step=revoke&id={id}&revoke_issued=on"),
+                ))
+                .await?
+            }
+        };
+        let (_, list) = text.split_once("lso revoked: ").unwrap();
+        let (list, _) = list.split_once(" (last)").unwrap();
+        revoked.extend(list.split(" (child), ").map(str::to_owned));
+        for token in [secret, &child, &last] {
+            expect(reads(token), 401, "").await?;
+        }
+    }
+    let log = spanmill.stop().await?.replace('"', "");
+    assert_eq!(revoked.len(), 6);
+    for id in revoked {
+        assert!(log.contains(&format!("old_token_id={id}")), "{log}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn tokens_of_people_expire_by_default_and_keep_their_names() -> anyhow::Result<()> {
+    let spanmill = start().await?;
+    let by = |user: &str, group: &str, path: &str, body: &str| {
+        form(
+            &spanmill,
+            &format!("{path}?tenant=acme"),
+            &format!("tenant=acme&{body}"),
+        )
+        .bearer_auth("proxy")
+        .header("X-Forwarded-User", user)
+        .header("X-Forwarded-Groups", group)
+    };
+    let by_operator = |path: &str, body: &str| by("olga", "staff", path, body);
+    let lasting = operate(&spanmill, "tokens", json!({"roles": ["read"]})).await?;
+    let (issue, id) = ("step=issue&read=on", lasting["id"].as_str().unwrap());
+    for (request, part) in [
+        (by("sam", "acme", "/own-tokens", issue), "placeholder=\"90d"),
+        (
+            by(
+                "sam",
+                "acme",
+                "/own-tokens",
+                &format!("{issue}&expires_in=200d"),
+            ),
+            "sam (via sso)",
+        ),
+        (by_operator("/own-tokens", issue), ""),
+        (by_operator("/account", issue), "olga (via sso)"),
+        (
+            by_operator("/account", &format!("step=rotate&id={id}")),
+            "expires after 90 days",
+        ),
+    ] {
+        expect(request, 200, part).await?;
+    }
+    operate(&spanmill, "tokens", json!({"roles": ["read"]})).await?;
+    let get = |path: &str, token: &str| client().get(spanmill.api(path)).bearer_auth(token);
+    let listed = json_of(get("/api/v1/tenants/acme/tokens", OPERATORS)).await?;
+    let describe = |token: &Value| {
+        let time = |key: &str| Some(humantime::parse_rfc3339(token[key].as_str()?).unwrap());
+        let lifetime =
+            time("expires_at").map(|end| end.duration_since(time("created_at").unwrap()));
+        let days = lifetime.map(|it| it.unwrap().as_secs() / 86_400);
+        json!([days, token["issued_by"], token["issued_by_operator"]])
+    };
+    let got = Vec::from_iter(listed["tokens"].as_array().unwrap().iter().map(describe));
+    let (sam, olga) = ("sam (via sso)", "olga (via sso)");
+    let want = json!([
+        [90, sam, null],
+        [200, sam, null],
+        [90, null, olga],
+        [90, null, olga],
+        [90, null, olga],
+        [null, null, null],
+    ]);
+    assert_eq!(json!(got), want);
+    assert!(
+        control(&spanmill.admin(""), "tenant tokens acme")
+            .await?
+            .contains(olga)
+    );
+    let page = text_of(get("/own-tokens", "acme")).await?;
+    assert!(page.contains(sam) && !page.contains("olga"), "{page}");
+    spanmill.stop().await.map(drop)
 }
 
 #[tokio::test]

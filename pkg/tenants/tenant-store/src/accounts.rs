@@ -3,6 +3,7 @@
 
 pub(crate) mod applied_accounts;
 pub(crate) mod last_use;
+mod lineage;
 pub(crate) mod watermarks;
 
 use api::accounts::{
@@ -12,7 +13,7 @@ use overrides::UserOverridesError;
 use serde::{Deserialize, Serialize};
 use settings::duration;
 
-use crate::attribution::Action;
+use crate::attribution::{Action, Attribution};
 use crate::error::invalid;
 
 /// Maximum number of a tenant's valid tokens.
@@ -54,12 +55,18 @@ pub struct StoredToken {
     pub roles: Vec<TokenRole>,
     pub(crate) created_ms: i64,
     /// The lifetime that its successor gets. `expires_ms` does not tell, because a rotation can lower it.
-    lifetime_ms: Option<i64>,
+    pub(crate) lifetime_ms: Option<i64>,
     /// The end of its validity, in milliseconds since the Unix epoch.
     pub expires_ms: Option<i64>,
     /// The tenant's credential that issued it; `None` for an operator. The history can have dropped that entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) issued_by: Option<String>,
+    /// The operator who issued it after single sign-on. Tenants must not see the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) issued_by_operator: Option<String>,
+    /// The ids of the tokens from which it descends, with its issuer last. They include revoked ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ancestors: Vec<String>,
     /// Whether the token has inherited its expiry from a long-lived credential.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) inherits_warning: bool,
@@ -71,6 +78,10 @@ pub(crate) struct Account {
     pub(crate) is_suspended: bool,
     /// Oldest first. They include expired ones.
     pub(crate) tokens: Vec<StoredToken>,
+    /// After a restore, the time from which the usage of the id is this customer's, in milliseconds since the Unix
+    /// epoch. Otherwise that is the last readmission.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) usage_since_ms: Option<u64>,
 }
 
 impl AccountChange {
@@ -141,22 +152,30 @@ impl Account {
         change: &AccountChange,
         id: &str,
         hash: &str,
+        author: &Attribution,
         now_ms: i64,
     ) -> Result<(), UserOverridesError> {
-        let new_token = |name: &str, roles: &[TokenRole], lifetime_ms: Option<i64>| StoredToken {
-            id: id.to_owned(),
-            name: name.to_owned(),
-            hash: hash.to_owned(),
-            roles: TokenRole::ALL
-                .into_iter()
-                .filter(|role| roles.contains(role))
-                .collect(),
-            created_ms: now_ms,
-            lifetime_ms,
-            expires_ms: lifetime_ms.map(|ms| now_ms.saturating_add(ms)),
-            issued_by: None,
-            inherits_warning: false,
+        let new_token = |name: &str, roles: &[TokenRole], lifetime_ms: Option<i64>| {
+            let lifetime_ms = lifetime_ms.or(author.default_lifetime_ms());
+            StoredToken {
+                id: id.to_owned(),
+                name: name.to_owned(),
+                hash: hash.to_owned(),
+                roles: TokenRole::ALL
+                    .into_iter()
+                    .filter(|role| roles.contains(role))
+                    .collect(),
+                created_ms: now_ms,
+                lifetime_ms,
+                expires_ms: lifetime_ms.map(|ms| now_ms.saturating_add(ms)),
+                issued_by: None,
+                issued_by_operator: author.operator_person().map(str::to_owned),
+                ancestors: Vec::new(),
+                inherits_warning: false,
+            }
         };
+        let further = self.revoked_with(change);
+        self.tokens.retain(|token| !further.contains(token));
         match change {
             AccountChange::Create(_) => {}
             AccountChange::Suspend(_) => self.is_suspended = true,
@@ -178,6 +197,8 @@ impl Account {
                 }
                 self.tokens.push(new);
             }
+            // The warning of an earlier revocation may have named the further tokens.
+            AccountChange::Revoke(request) if !further.is_empty() && !self.has(&request.id) => {}
             AccountChange::Revoke(request) => self.revoke(&request.id)?,
         }
         if self.tokens.iter().filter(|it| it.is_valid(now_ms)).count() > MAX_TOKENS {
@@ -187,6 +208,11 @@ impl Account {
             ));
         }
         Ok(())
+    }
+
+    /// Returns whether it has a token, even an expired one.
+    pub(crate) fn has(&self, id: &str) -> bool {
+        self.tokens.iter().any(|token| token.id == id)
     }
 
     /// Removes the oldest of too many expired tokens. Short-lived ones go first, or a job that issues one each hour

@@ -62,14 +62,15 @@ pub struct IssueRequest {
     pub name: String,
     /// Its roles; at least one.
     pub roles: Vec<TokenRole>,
-    /// The duration after which it expires, such as `90d`. Default: never.
+    /// The duration after which it expires, such as `90d`. Default: never, but `90d` for a person after single sign-on.
     pub expires_in: Option<String>,
     /// The reason, for the history: one line of at most 1,024 bytes.
     #[serde(default)]
     pub comment: String,
 }
 
-/// The body of `POST .../tokens/rotate`. The new token gets the name, roles and lifetime of the old one.
+/// The body of `POST .../tokens/rotate`. The new token gets the name, roles and lifetime of the old one. If that has
+/// none, the default of a new token applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RotateRequest {
@@ -77,6 +78,9 @@ pub struct RotateRequest {
     pub id: String,
     /// The duration for which the old token stays valid, such as `24h`. Default: it is revoked at once.
     pub overlap: Option<String>,
+    /// Whether to revoke at once the tokens that it has issued, directly or through others. Otherwise a warning names them.
+    #[serde(default)]
+    pub revoke_issued: bool,
     /// The reason, for the history: one line of at most 1,024 bytes.
     #[serde(default)]
     pub comment: String,
@@ -86,8 +90,11 @@ pub struct RotateRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeRequest {
-    /// The id of the token.
+    /// The id of the token. With `revoke_issued`, it can be that of a revoked one.
     pub id: String,
+    /// Whether to revoke at once the tokens that it has issued, directly or through others. Otherwise a warning names them.
+    #[serde(default)]
+    pub revoke_issued: bool,
     /// The reason, for the history: one line of at most 1,024 bytes.
     #[serde(default)]
     pub comment: String,
@@ -109,6 +116,9 @@ pub struct AccountResponse {
     pub expired_tokens: Vec<TokenSummary>,
     /// The token that this request has issued. No later response has it.
     pub issued: Option<NewToken>,
+    /// The further tokens that this request has revoked because of `revoke_issued`.
+    #[serde(default)]
+    pub also_revoked: Vec<TokenSummary>,
     /// Sentences about a change that may not do what was meant.
     pub warnings: Vec<String>,
 }
@@ -130,6 +140,8 @@ pub struct TokenSummary {
     pub last_used_at: Option<String>,
     /// The tenant's own credential that issued it; null if an operator did.
     pub issued_by: Option<String>,
+    /// The operator who issued it after single sign-on; otherwise null. Tenants do not see this name.
+    pub issued_by_operator: Option<String>,
 }
 
 /// A token with its secret.
@@ -176,7 +188,33 @@ impl FromStr for TokenRole {
     }
 }
 
+impl AccountResponse {
+    /// Removes the names of operators, which a tenant must not see.
+    pub fn hide_operators(&mut self) {
+        let listed = self.tokens.iter_mut().chain(&mut self.expired_tokens);
+        for token in listed.chain(&mut self.also_revoked) {
+            token.issued_by_operator = None;
+        }
+    }
+}
+
 impl TokenSummary {
+    /// Returns the name of its issuer, if that is known.
+    pub fn issuer(&self) -> Option<&str> {
+        self.issued_by
+            .as_deref()
+            .or(self.issued_by_operator.as_deref())
+    }
+
+    /// Returns the ids and names of tokens as text for people, such as `00ff (collectors), 00aa`.
+    pub fn describe(tokens: &[Self]) -> String {
+        let text = |it: &Self| match it.name.as_str() {
+            "" => it.id.clone(),
+            name => format!("{} ({name})", it.id),
+        };
+        Vec::from_iter(tokens.iter().map(text)).join(", ")
+    }
+
     /// Returns the names of its roles, separated by commas.
     pub fn role_names(&self) -> String {
         Vec::from_iter(self.roles.iter().map(|role| role.name())).join(", ")

@@ -2,7 +2,7 @@
 
 pub mod own;
 
-use api::accounts::{AccountResponse, TenantState, TokenRole};
+use api::accounts::{AccountResponse, TenantState, TokenRole, TokenSummary};
 use maud::{Markup, html};
 
 use crate::change_settings::history::date;
@@ -50,7 +50,7 @@ pub fn page(frame: &Frame, account: &AccountResponse, can_delete: bool, request_
         } @else if frame.is_read_only {
             section { h2 { "Tokens" } (tokens(PATH, account, None)) }
         } @else {
-            section { h2 { "Tokens" } (tokens(PATH, account, Some(&once))) (issue_form(PATH, tenant, &once, &TokenRole::ALL, "never, or 90d")) }
+            section { h2 { "Tokens" } (tokens(PATH, account, Some(&once))) (issue_form(PATH, tenant, &once, &TokenRole::ALL, lifetime_hint(frame))) }
             section { (suspension(account)) }
             section { (deletion(tenant, can_delete)) }
         }
@@ -76,6 +76,9 @@ pub(crate) fn state(state: TenantState) -> Markup {
 fn outcome(account: &AccountResponse) -> Markup {
     html! {
         @for warning in &account.warnings { p.notice.wait role="status" { (warning) } }
+        @if !account.also_revoked.is_empty() {
+            p.notice.fine role="status" { "Also revoked: " (TokenSummary::describe(&account.also_revoked)) "." }
+        }
         @if let Some(issued) = &account.issued {
             div.notice.fine role="status" {
                 strong { "Copy the new token now. It is not shown again." }
@@ -102,6 +105,9 @@ fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Marku
         }
     };
     let overlap = html! { label.field { "Old token stays valid for" input name="overlap" value="24h" size="14"; } };
+    let issued = html! { div.field { div.checkboxes {
+        label { input type="checkbox" name="revoke_issued"; " Also revoke the tokens that it issued" }
+    } } };
     html! {
         div.scroll { table.stacked.tokens {
             thead { tr { @for head in ["Id", "Name", "Roles", "Issued", "Expires", "Last used"] { th scope="col" { (head) } } } }
@@ -111,7 +117,7 @@ fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Marku
                 td data-head="Roles" { (token.role_names()) }
                 td data-head="Issued" { span {
                     (date(&token.created_at))
-                    @if let Some(issuer) = &token.issued_by { br; small.dim { " by " (name(issuer)) } }
+                    @if let Some(issuer) = token.issuer() { br; small.dim { " by " (name(issuer)) } }
                 } }
                 td data-head="Expires" { span {
                     @if let Some(time) = &token.expires_at { (date(time)) } @else { "never" }
@@ -123,9 +129,18 @@ fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Marku
             } } }
         } }
         @if let Some(once) = once {
-            @if path == PATH { details { summary { "Rotate a token" } (form(path, &account.tenant, "Rotate", &html! { (once) (choice(false)) (overlap) (comment()) })) } }
-            details { summary { "Revoke a token" } (form(path, &account.tenant, "Revoke", &html! { (choice(true)) (comment()) })) }
+            @if path == PATH { details { summary { "Rotate a token" } (form(path, &account.tenant, "Rotate", &html! { (once) (choice(false)) (overlap) (issued) (comment()) })) } }
+            details { summary { "Revoke a token" } (form(path, &account.tenant, "Revoke", &html! { (choice(true)) (issued) (comment()) })) }
         }
+    }
+}
+
+/// Returns the default lifetime of a new token and an example, for a credential that does not expire.
+fn lifetime_hint(frame: &Frame) -> &'static str {
+    if frame.is_person {
+        "90d, or 7d"
+    } else {
+        "never, or 90d"
     }
 }
 

@@ -24,21 +24,24 @@ const HOUR_MS: i64 = 3_600_000;
 /// The longest inherited lifetime in milliseconds: 100 years. A certificate can last longer than a duration can express.
 const MAX_LIFETIME_MS: i64 = 100 * 365 * 24 * HOUR_MS;
 
-/// Returns the change that an author may make. A tenant's token without a lifetime expires with its credential.
+/// Returns the change that an author may make. A tenant's token without a lifetime expires with its credential,
+/// unless the author's default ends earlier.
 pub(super) fn permitted(
     change: &AccountChange,
     author: &Attribution,
     record: &Record,
+    account: &Account,
     now_ms: i64,
 ) -> Result<AccountChange, UserOverridesError> {
     let Some(rights) = &author.rights else {
         return Ok(change.clone());
     };
-    let account = record.account.clone().unwrap_or_default();
-    let rights = in_force(rights, &account, now_ms)?;
+    let rights = in_force(rights, account, now_ms)?;
     match change {
         AccountChange::Issue(request) => {
-            let expires_ms = expiry(request, now_ms)?.or(rights.expires_ms);
+            let default_ms = author.default_lifetime_ms().map(|ms| now_ms + ms);
+            let default_ms = default_ms.into_iter().chain(rights.expires_ms).min();
+            let expires_ms = expiry(request, now_ms)?.or(default_ms);
             check_covers(&rights, &request.roles, expires_ms)?;
             if account
                 .tokens
@@ -61,8 +64,10 @@ pub(super) fn permitted(
         }
         AccountChange::Revoke(request) => {
             let token = account.tokens.iter().find(|token| token.id == request.id);
-            let token = token.ok_or(UserOverridesError::UnknownToken)?;
-            check_covers(&rights, &token.roles, token.expires_ms)?;
+            // After a rotation with an overlap, a descendant can outlast its ancestor.
+            for token in token.into_iter().chain(&account.revoked_with(change)) {
+                check_covers(&rights, &token.roles, token.expires_ms)?;
+            }
             Ok(change.clone())
         }
         _ => Err(Forbidden("Only your operator can do this.".to_owned())),
@@ -82,6 +87,7 @@ pub(super) fn note_issuer(account: &mut Account, change: &AccountChange, author:
         new.inherits_warning = request.expires_in.is_none()
             && new.expires_ms.is_some()
             && issuer.is_none_or(|it| !it.is_short_lived());
+        account.link_ancestors();
     }
 }
 
