@@ -170,6 +170,65 @@ async fn file_is_applied_only_if_it_is_valid_and_removes_only_when_asked() -> an
     Ok(())
 }
 
+/// Creates the tenants `t0`, `t1` and so on.
+async fn create(url: &str, tenants: usize) -> anyhow::Result<()> {
+    for index in 0..tenants {
+        let request = client().post(format!("{url}/api/v1/tenants/t{index}/create"));
+        let request = request.header("Content-Type", "application/json");
+        text_of(request.body("{}")).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn undo_stops_a_rollout_and_leaves_no_tenant_with_the_change() -> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let url = spanmill.admin("");
+    create(&url, 120).await?;
+    // Without a wait, the undo meets a wave that is being written.
+    for (name, watch) in [("slow", "10s"), ("fast", "0s")] {
+        let set = format!(
+            "overrides set metrics_generator.max_active_series=700 --name {name} --all-tenants --watch {watch} --yes"
+        );
+        let undo = async {
+            eventually("the first wave", || async {
+                ensure!(stored(&url, "t0").await? != json!({}));
+                Ok(())
+            })
+            .await?;
+            control(
+                &url,
+                &format!("overrides undo {name} --all-tenants --comment=typo"),
+            )
+            .await
+        };
+        let (rollout, undo) = tokio::join!(control(&url, &set), undo);
+        undo?;
+        match rollout {
+            Ok(text) => assert_eq!(
+                name, "fast",
+                "only that one can end before the undo: {text}"
+            ),
+            Err(error) => {
+                let error = error.to_string();
+                assert!(
+                    error.contains("Stopped: the change was undone for t")
+                        && error.contains("(typo)"),
+                    "{error}"
+                );
+            }
+        }
+        for index in 0..120 {
+            assert_eq!(
+                stored(&url, &format!("t{index}")).await?,
+                json!({}),
+                "{name}: t{index}"
+            );
+        }
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn trace_span_uses_a_filter_from_the_api() -> anyhow::Result<()> {
     let (spanmill, _file) = start().await?;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use api::overrides::{
-    ChangeRequest, ChangedLayer, RollbackRequest, UndoRequest, change_name, first_removal,
+    ChangeRequest, ChangedLayer, HistoryEntry, HistoryResponse, RollbackRequest, UndoRequest,
+    change_name, first_removal,
 };
 use clap::builder::NonEmptyStringValueParser;
 use reqwest::Method;
@@ -69,7 +70,7 @@ pub(super) struct Rollback {
     options: ChangeOptions,
 }
 
-/// Takes a named change back. Settings that were changed again keep their values, and are listed
+/// Takes a named change back, and stops its rollout. Settings that were changed again keep their values, and are listed
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Undo {
     /// The name that the change got with --name
@@ -212,15 +213,21 @@ impl Undo {
         } else {
             Mode::Store
         };
-        let request = |mode: Mode, tenant: &str| {
-            mode.request(&format!("{}/undo", overrides_path(tenant)))
-                .json(Method::POST, &body)
-        };
+        let request = |mode: Mode, tenant: &str| undo_request(mode, tenant, &body);
         let mut report = Report::default();
         // An undo is a remedy, so a tenant that fails must not hold up the others.
         report
             .send(client, &tenants, usize::MAX, |id| request(mode, id))
             .await;
+        // A running rollout may have changed tenants behind this pass, and ended before it could see an undo.
+        if report.stored() > 0 {
+            let unchanged = report.results.extract_if(.., |it| !it.stored);
+            let unchanged = Vec::from_iter(unchanged.map(|it| it.tenant));
+            report
+                .send(client, &unchanged, usize::MAX, |id| request(mode, id))
+                .await;
+            report.results.sort_by(|a, b| a.tenant.cmp(&b.tenant));
+        }
         let undone = report
             .results
             .iter()
@@ -333,6 +340,28 @@ impl Mode {
 /// Returns the path of the operator's settings for a tenant.
 pub(super) fn overrides_path(tenant: &str) -> String {
     format!("/api/v1/tenants/{tenant}/overrides")
+}
+
+/// Returns the request that undoes a change of a tenant.
+pub(super) fn undo_request(
+    mode: Mode,
+    tenant: &str,
+    body: &UndoRequest,
+) -> anyhow::Result<Request> {
+    mode.request(&format!("{}/undo", overrides_path(tenant)))
+        .json(Method::POST, body)
+}
+
+/// Returns the entries of a tenant's history that make or undo a named change, newest first.
+pub(super) async fn named_entries(
+    client: &ApiClient,
+    tenant: &str,
+    name: &str,
+) -> anyhow::Result<std::vec::IntoIter<HistoryEntry>> {
+    let request = Request::operator(&format!("{}/history", overrides_path(tenant)));
+    let HistoryResponse { mut entries, .. } = client.send(&request).await?.parse()?;
+    entries.retain(|it| it.name.as_deref() == Some(name));
+    Ok(entries.into_iter())
 }
 
 #[cfg(test)]

@@ -1,15 +1,18 @@
 //! A staged rollout: changes tenants in growing waves, with a health check after each.
 //!
 //! Its only state is the name of the change in the histories of tenants, so running it again continues it.
+//!
+//! An undo and a rollout each write first and then read: the rollout looks for an undo after each wave, and the undo
+//! visits the tenants a second time. So at least one of them sees a tenant that gets the change meanwhile.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use api::overrides::{ChangeRequest, HistoryResponse};
+use api::overrides::{ChangeRequest, HistoryEntry, UndoRequest};
 use reqwest::Method;
 
-use super::change::{Mode, overrides_path};
+use super::change::{Mode, named_entries, overrides_path, undo_request};
 use super::report::{Report, some_of};
 use super::selection::{Listing, Selection};
 use super::symptoms::Symptoms;
@@ -57,13 +60,26 @@ struct Rollout<'a> {
     client: &'a ApiClient,
     options: &'a RolloutOptions,
     change: &'a ChangeRequest,
+    name: &'a str,
     listing: Listing,
     /// The selected tenants without the change.
     pending: Vec<String>,
-    /// The tenants with the change, and their symptoms before it.
-    changed: BTreeMap<String, Symptoms>,
+    changed: BTreeMap<String, Changed>,
     report: Report,
 }
+
+/// A tenant with the change.
+struct Changed {
+    /// The version from which it has the change.
+    version: u64,
+    /// Its symptoms before the change.
+    before: Symptoms,
+}
+
+/// The error of a rollout whose change was undone.
+#[derive(Debug, thiserror::Error)]
+#[error("the change was undone for {0}")]
+struct Undone(String);
 
 impl RolloutOptions {
     /// Previews or makes a change for the selected tenants.
@@ -81,12 +97,13 @@ impl RolloutOptions {
             client,
             options: self,
             change,
+            name,
             listing: Listing::read(client).await?,
             pending: Vec::new(),
             changed: BTreeMap::new(),
             report: Report::default(),
         };
-        rollout.read_progress(name).await?;
+        rollout.read_progress().await?;
         if is_dry_run || !self.yes {
             rollout.preview(trial).await;
             rollout.report.is_incomplete |= !is_dry_run;
@@ -94,6 +111,16 @@ impl RolloutOptions {
         }
         let result = rollout.change_in_waves().await;
         let mut report = rollout.report;
+        if let Some(undone) = result.as_ref().err().filter(|it| it.is::<Undone>()) {
+            // These changes are no longer in force.
+            report.results.clear();
+            report.is_incomplete = true;
+            report.summary.extend([
+                format!("Stopped: {undone}."),
+                format!("To see whether tenants keep it: spanmillctl overrides undo {name} --all-tenants --dry-run"),
+            ]);
+            return Ok(report);
+        }
         report.summary.push(format!(
             "Tenants with the change {name}: {}, of which {} are new.",
             rollout.changed.len(),
@@ -112,7 +139,7 @@ impl RolloutOptions {
 
 impl Rollout<'_> {
     /// Finds the tenants that have the change, and those that need it.
-    async fn read_progress(&mut self, name: &str) -> anyhow::Result<()> {
+    async fn read_progress(&mut self) -> anyhow::Result<()> {
         let (client, selection) = (self.client, &self.options.selection);
         let mut candidates = selection.clone();
         // A change of the plan takes tenants out of the selection, but they still have to be watched.
@@ -125,20 +152,16 @@ impl Rollout<'_> {
             candidates.len()
         ));
         let read = async |tenant: &String| {
-            let request = Request::operator(&format!("{}/history", overrides_path(tenant)));
-            let history: HistoryResponse = client.send(&request).await?.parse()?;
-            let last = history
-                .entries
-                .into_iter()
-                .find(|it| it.name.as_deref() == Some(name));
+            let last = named_entries(client, tenant, self.name).await?.next();
             anyhow::Ok(last.filter(|it| it.action != "undo"))
         };
         for (tenant, entry) in for_each(candidates, read).await {
             match entry {
-                Ok(Some(entry)) => {
-                    _ = self
-                        .changed
-                        .insert(tenant, Symptoms::in_comment(&entry.comment))
+                Ok(Some(HistoryEntry {
+                    version, comment, ..
+                })) => {
+                    let before = Symptoms::in_comment(&comment);
+                    self.changed.insert(tenant, Changed { version, before });
                 }
                 Ok(None) if selection.matches(&tenant, &self.listing) => self.pending.push(tenant),
                 Ok(None) => {}
@@ -230,11 +253,71 @@ impl Rollout<'_> {
                 .send(self.client, &wave, self.options.tolerate, request)
                 .await;
             for result in self.report.results.iter().skip(earlier) {
+                let (version, before) = (result.version, symptoms(&result.tenant));
                 self.changed
-                    .insert(result.tenant.clone(), symptoms(&result.tenant));
+                    .insert(result.tenant.clone(), Changed { version, before });
+            }
+            if let Err(undone) = self.check_undo().await {
+                self.take_back(&wave).await;
+                return Err(undone.into());
             }
             size = size.saturating_mul(GROWTH);
         }
+    }
+
+    /// Fails if a tenant's history has an undo since its change. A history that cannot be read is a problem.
+    async fn check_undo(&mut self) -> Result<(), Undone> {
+        let read = async |(tenant, changed): &(&String, &Changed)| {
+            let mut entries = named_entries(self.client, tenant, self.name).await?;
+            anyhow::Ok(entries.find(|it| it.action == "undo" && it.version > changed.version))
+        };
+        let known = self
+            .changed
+            .iter()
+            .filter(|(id, _)| self.listing.tenants.contains_key(*id));
+        let (mut tenants, mut last) = (Vec::new(), None);
+        for ((tenant, _), undo) in for_each(known, read).await {
+            match undo {
+                Ok(None) => {}
+                Ok(undo) => {
+                    tenants.push(tenant);
+                    last = undo;
+                }
+                Err(error) => self.report.fail(tenant, &error),
+            }
+        }
+        let Some(HistoryEntry {
+            time,
+            credential,
+            comment,
+            ..
+        }) = last
+        else {
+            return Ok(());
+        };
+        let author = credential.map(|it| format!(" by {it}")).unwrap_or_default();
+        let reason = Some(comment).filter(|it| !it.is_empty());
+        let reason = reason.map(|it| format!(" ({it})")).unwrap_or_default();
+        Err(Undone(format!(
+            "{} at {time}{author}{reason}",
+            some_of(&tenants)
+        )))
+    }
+
+    /// Undoes a wave, because an undo at the same time may have passed its tenants before they got the change.
+    async fn take_back(&mut self, wave: &[String]) {
+        let body = UndoRequest {
+            name: self.name.to_owned(),
+            comment: "undone during its rollout".to_owned(),
+        };
+        progress(&format!(
+            "Taking back the last wave of {} tenants",
+            wave.len()
+        ));
+        let request = |tenant: &str| undo_request(Mode::Store, tenant, &body);
+        self.report
+            .send(self.client, wave, usize::MAX, request)
+            .await;
     }
 
     /// Waits for the change to show its effect, and fails if too many tenants have new symptoms.
@@ -255,13 +338,14 @@ impl Rollout<'_> {
         if watch.is_zero() {
             return Ok(());
         }
+        self.check_undo().await?;
         let silent = Vec::from_iter(self.listing.missing.iter().map(|it| &it.node));
         ensure!(
             silent.is_empty(),
             "the tenants on {} cannot be checked; wait for these nodes, or skip all checks with --watch 0s",
             some_of(&silent)
         );
-        for (tenant, before) in &self.changed {
+        for (tenant, Changed { before, .. }) in &self.changed {
             let Some(now) = self.listing.tenants.get(tenant) else {
                 continue;
             };
