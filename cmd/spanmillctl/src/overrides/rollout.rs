@@ -42,7 +42,7 @@ pub(super) struct RolloutOptions {
     #[arg(long, value_name = "TIME", default_value = "90s", value_parser = humantime::parse_duration, requires = "Selection")]
     watch: Duration,
 
-    /// Continue while at most this many tenants fail, begin to overflow or lose their metrics
+    /// Continue while at most this many tenants fail, overflow more than before or lose their metrics
     #[arg(
         long,
         value_name = "TENANTS",
@@ -349,7 +349,7 @@ impl Rollout<'_> {
             let Some(now) = self.listing.tenants.get(tenant) else {
                 continue;
             };
-            let mut new = Symptoms::of(now).since(before);
+            let mut new = before.worse(now);
             let mut advice = "";
             if new.is_empty() && !self.options.fewer_metrics {
                 new = before.losses(start.tenants.get(tenant).unwrap_or(now), now);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use api::condition::{DeliveryState, LimitState};
+use api::condition::{DeliveryState, LimitState, LimitUse};
 use api::processors::{DiscardReason, Processor};
 use api::tenants::TenantResponse;
 
@@ -14,6 +14,12 @@ const MARK: &str = "[before: ";
 
 /// The start of the items that say what a tenant has: a processor, or the percentage that passes some rules.
 const HAS: &str = "has ";
+
+/// The sign between the name and the value of an item that is a measurement. Version 0.3.0 ignores such items.
+const EQUALS: char = '=';
+
+/// The end of the name of a measurement that says which percentage of a limit the tenant needs.
+const NEEDED: &str = " needed";
 
 /// The number of spans or samples from which a percentage is more than chance.
 const MIN_COUNT: u64 = 100;
@@ -26,13 +32,14 @@ impl Symptoms {
     /// Returns the present symptoms.
     pub(super) fn of(status: &TenantResponse) -> Self {
         let condition = status.condition.clone().unwrap_or_default();
-        let reached = condition
-            .limits
-            .iter()
-            .filter(|it| it.state == LimitState::Reached);
-        // These words are stored in comments, and compared when a rollout continues.
-        let reached = reached.map(|it| format!("at the limit {}", it.setting));
-        let mut found = BTreeSet::from_iter(reached);
+        let mut found = BTreeSet::new();
+        for limit in reached_limits(status) {
+            // These words are stored in comments, and compared when a rollout continues.
+            found.insert(format!("at the limit {}", limit.setting));
+            let (key, needed) = (last_key(limit), needed_percent(status, limit));
+            found.extend(limit.limit.map(|it| format!("{key}{EQUALS}{it}")));
+            found.extend(needed.map(|it| format!("{key}{NEEDED}{EQUALS}{it}")));
+        }
         found.extend(
             condition
                 .harmful_rules
@@ -113,11 +120,57 @@ impl Symptoms {
         format!("{comment} {MARK}{}]", items.join(", "))
     }
 
-    /// Lists the symptoms that are new.
-    pub(super) fn since(&self, before: &Self) -> Vec<String> {
-        let new = self.0.difference(&before.0);
-        new.filter(|it| !it.starts_with(HAS)).cloned().collect()
+    /// Lists the symptoms that are new, and the limits that cost the tenant more than they did: a lower one, or one
+    /// of which it needs more than twice as much.
+    pub(super) fn worse(&self, now: &TenantResponse) -> Vec<String> {
+        let present = Self::of(now).0;
+        let new = present.difference(&self.0);
+        let new = new.filter(|it| !it.starts_with(HAS) && !it.contains(EQUALS));
+        let tighter = reached_limits(now).filter_map(|limit| {
+            let (setting, key) = (&limit.setting, last_key(limit));
+            let values = self.measured(key).zip(limit.limit);
+            if let Some((old, new)) = values.filter(|(old, new)| new < old) {
+                return Some(format!(
+                    "at the limit {setting}, which is {new} instead of {old}"
+                ));
+            }
+            let old = self.measured(&format!("{key}{NEEDED}"))?;
+            let new =
+                needed_percent(now, limit).filter(|new| *new > old.max(100).saturating_mul(2))?;
+            Some(format!(
+                "needs {new}% of the limit {setting} instead of {old}%"
+            ))
+        });
+        new.cloned().chain(tighter).collect()
     }
+
+    fn measured(&self, name: &str) -> Option<u64> {
+        let mut items = self.0.iter();
+        items.find_map(|it| it.strip_prefix(name)?.strip_prefix(EQUALS)?.parse().ok())
+    }
+}
+
+fn reached_limits(status: &TenantResponse) -> impl Iterator<Item = &LimitUse> {
+    let limits = status.condition.iter().flat_map(|it| &it.limits);
+    limits.filter(|it| it.state == LimitState::Reached)
+}
+
+/// Returns the short name of a limit. A comment has little room.
+fn last_key(limit: &LimitUse) -> &str {
+    limit.setting.rsplit('.').next().unwrap_or_default()
+}
+
+/// Returns the percentage of a limit that the tenant would use without it; `None` if that is not measured.
+fn needed_percent(status: &TenantResponse, limit: &LimitUse) -> Option<u64> {
+    let (demand, limit) = match last_key(limit) {
+        "max_active_series" | "max_billed_samples_per_minute" => {
+            (status.series.demand, status.series.limit)
+        }
+        "max_active_entities" => (status.label_sets.demand, status.label_sets.limit),
+        "max_cardinality_per_label" => limit.used.zip(limit.limit)?,
+        _ => return None,
+    };
+    demand.saturating_mul(100).checked_div(limit)
 }
 
 /// Returns for each kind of rules what it applies to, how many it has seen, and how many it has removed.
@@ -227,7 +280,50 @@ mod tests {
                 had & has == had && 2 * keeps >= kept,
                 "{before:?} {losses:?}"
             );
-            assert!(Symptoms::of(&now).since(&before).is_empty());
+            assert!(before.worse(&now).is_empty());
+        }
+    }
+
+    #[test]
+    fn tenant_at_its_limit_is_worse_off_with_a_lower_one_or_twice_the_need() {
+        let status = |limit, demand| TenantResponse {
+            series: api::tenants::CountAndLimit {
+                active: limit,
+                limit,
+                demand,
+            },
+            condition: Some(api::condition::TenantCondition {
+                limits: vec![LimitUse {
+                    setting: LimitUse::SERIES.to_owned(),
+                    limit: Some(limit),
+                    state: LimitState::Reached,
+                    ..LimitUse::default()
+                }],
+                ..Default::default()
+            }),
+            ..TenantResponse::default()
+        };
+        let before = Symptoms::in_comment(&Symptoms::of(&status(500, 600)).add_to(""));
+        for (name, limit, demand, want) in [
+            ("unchanged", 500, 600, ""),
+            ("more traffic", 500, 1_200, ""),
+            ("a higher limit", 550, 600, ""),
+            ("a higher limit for a new dimension", 5_000, 6_000, ""),
+            (
+                "a lower limit",
+                499,
+                600,
+                "at the limit S, which is 499 instead of 500",
+            ),
+            (
+                "a new dimension",
+                500,
+                1_250,
+                "needs 250% of the limit S instead of 120%",
+            ),
+        ] {
+            let found = before.worse(&status(limit, demand)).concat();
+            assert_eq!(found.replace(LimitUse::SERIES, "S"), want, "{name}");
         }
     }
 
