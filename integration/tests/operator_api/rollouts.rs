@@ -230,6 +230,31 @@ async fn undo_stops_a_rollout_and_leaves_no_tenant_with_the_change() -> anyhow::
 }
 
 #[tokio::test]
+async fn file_applied_again_with_its_name_repairs_drift_and_is_undone_as_a_whole()
+-> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let (url, file) = (spanmill.admin(""), NamedTempFile::new()?);
+    let declared =
+        json!({"metrics_generator": {"max_active_series": 600, "max_active_entities": 60}});
+    fs::write(&file, json!({"tenants": {"a": declared}}).to_string())?;
+    let apply = format!("overrides apply {} --name 1a2b", file.path().display());
+    control(&url, &apply).await?;
+    control(
+        &url,
+        "overrides set metrics_generator.max_active_series=700 --tenant a",
+    )
+    .await?;
+    control(&url, &apply).await?;
+    assert_eq!(stored(&url, "a").await?, declared);
+    control(&url, "overrides undo 1a2b --all-tenants").await?;
+    assert_eq!(
+        stored(&url, "a").await?,
+        json!({"metrics_generator": {"max_active_series": 700}})
+    );
+    Ok(())
+}
+
+#[tokio::test]
 async fn trace_span_uses_a_filter_from_the_api() -> anyhow::Result<()> {
     let (spanmill, _file) = start().await?;
     let filter = json!({"exclude": {"match_type": "strict", "attributes": [{"key": "name", "value": "pay"}]}});

@@ -291,6 +291,7 @@ impl PatchOptions {
             expires_in: self.expires_in.map(|time| format!("{}s", time.as_secs())),
             comment: change.comment.clone().unwrap_or_default(),
             name: self.name.clone(),
+            ..ChangeRequest::default()
         };
         if self.rollout.selection.is_given() {
             ensure!(

@@ -18,6 +18,9 @@ const BATCH: usize = 50;
 /// The number of tenants that a line names.
 const NAMED: usize = 10;
 
+/// The fields of requests that older nodes reject.
+const NEWER_FIELDS: &[&str] = &["name", "skip_preview", "extends"];
+
 /// The outcome of a command for many tenants. This is also its JSON.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
@@ -58,7 +61,8 @@ impl Report {
     /// Records a failed request.
     pub(super) fn fail(&mut self, tenant: &str, error: &anyhow::Error) {
         let mut text = format!("{error:#}");
-        if text.contains("unknown field `name`") || text.contains("unknown field `skip_preview`") {
+        let is_unknown = |field: &&str| text.contains(&format!("unknown field `{field}`"));
+        if NEWER_FIELDS.iter().any(is_unknown) {
             text =
                 "the node is older than this command; name an upgraded one with --url".to_owned();
         }

@@ -11,7 +11,7 @@ use reqwest::Method;
 use serde_json::{Map, Value};
 use tenant_store::Reconciliation;
 
-use super::change::{Mode, overrides_path};
+use super::change::{Mode, named_entries, overrides_path};
 use super::report::{Report, some_of};
 use super::selection::Listing;
 use crate::api_client::{ApiClient, Request, for_each};
@@ -131,9 +131,9 @@ impl Args {
             if version.is_none() || !found.patch.is_empty() {
                 let change = ChangeRequest {
                     settings: found.patch,
-                    expires_in: None,
                     comment: self.comment.clone().unwrap_or_default(),
                     name: self.name.clone(),
+                    ..ChangeRequest::default()
                 };
                 steps.insert(tenant.clone(), Step { version, change });
             }
@@ -144,21 +144,16 @@ impl Args {
                 .or_default()
                 .push(tenant);
         }
+        if let Some(name) = &self.name {
+            extend_earlier_runs(&mut report, client, &mut steps, name).await;
+        }
         send(&mut report, client, &steps, Mode::Validate).await;
-        for mut result in std::mem::take(&mut report.results) {
+        for result in &mut report.results {
             if !known.contains_key(&result.tenant) {
                 // The tenant is created before its change.
                 let unknown = format!("The tenant {} is unknown", result.tenant);
                 result.warnings.retain(|it| !it.starts_with(&unknown));
-            } else if result.changes.is_empty() && self.name.is_some() {
-                report.fail(
-                    &result.tenant,
-                    &anyhow::anyhow!(
-                        "was changed again after the change with this name; choose another --name"
-                    ),
-                );
             }
-            report.results.push(result);
         }
         report.summary.extend(
             notes
@@ -171,6 +166,25 @@ impl Args {
             declared.len()
         ));
         Ok((steps, report))
+    }
+}
+
+/// Marks the steps of tenants that have a change with this name, which the server would take for repetitions. Only these
+/// need a node that knows the mark.
+async fn extend_earlier_runs(
+    report: &mut Report,
+    client: &ApiClient,
+    steps: &mut BTreeMap<String, Step>,
+    name: &str,
+) {
+    let read = async |(tenant, _): &(&String, &mut Step)| named_entries(client, tenant, name).await;
+    for ((tenant, step), entries) in for_each(steps, read).await {
+        match entries {
+            Ok(mut entries) => {
+                step.change.extends = entries.next().is_some_and(|it| it.action != "undo")
+            }
+            Err(error) => report.fail(tenant, &error),
+        }
     }
 }
 

@@ -47,6 +47,10 @@ pub struct ChangeRequest {
     /// change only once, so the request can be repeated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// Whether the request adds to the change that has this name already, so that an undo takes back both. Without it,
+    /// such a request counts as a repetition.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub extends: bool,
 }
 
 /// The body of `POST .../undo`.

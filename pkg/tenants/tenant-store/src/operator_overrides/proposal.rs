@@ -143,7 +143,7 @@ impl Proposal {
         let (mut warnings, mut response) = (Vec::new(), ChangeResponse::default());
         let name = change.name()?;
         let named = name.as_deref().and_then(|name| record.named(name));
-        let mut has_new_label = name.is_some();
+        let mut has_new_label = name.is_some() && named.is_none();
         let entry = match change {
             OperatorChange::Patch(request) | OperatorChange::Replace(request) => {
                 let mut edits = edits_of(request)?;
@@ -154,7 +154,7 @@ impl Proposal {
                     warnings.extend(empty_blocks(request));
                 }
                 let expires_ms = expiry(request, now_ms)?;
-                if let Some(earlier) = named {
+                if let Some(earlier) = named.filter(|_| !request.extends) {
                     check_repetition(earlier, edits, expires_ms)?;
                     return Ok(Self::unchanged(tenant, record, Vec::new()));
                 }

@@ -20,7 +20,7 @@ pub(crate) const UNDO: &str = "undo";
 /// The result of undoing a change.
 #[derive(Debug)]
 pub(crate) struct Undone {
-    /// The version of the change.
+    /// The version of the change, or of its first part.
     pub(crate) version: u64,
     pub(crate) settings: TimedSettings,
     /// The dotted paths of the settings that keep a later value.
@@ -41,50 +41,68 @@ impl Record {
             .any(|entry| entry.is_baseline && !entry.author.is_tenant)
     }
 
-    /// Returns the settings without the last change of a name; `None` if the history does not have one.
+    /// Returns the settings without the last change of a name and its extensions; `None` if the history does not have
+    /// one.
     pub(crate) fn undo(&self, name: &str, now_ms: i64) -> Option<Undone> {
         let entries = Vec::from_iter(self.entries(ChangedLayer::Operator));
-        let is_named = |entry: &&Entry| entry.label() == Some((CHANGE, name)) && !entry.is_baseline;
-        let (earlier, rest) = entries.split_at(entries.iter().rposition(is_named)?);
-        let (change, later) = rest.split_first()?;
-        // Later temporary changes are no conflict: they stay on top, and the old value applies when they end.
-        let comparable = |settings: &TimedSettings| {
-            let mut settings = settings.clone();
-            settings.expire(now_ms);
-            settings.temporary.retain(|it| it.version <= change.version);
-            settings
-        };
-        let before = earlier
-            .last()
-            .map(|it| comparable(&it.settings))
-            .unwrap_or_default();
-        let after = comparable(&change.settings);
-        let later = Vec::from_iter(later.iter().map(|it| (it, comparable(&it.settings))));
-        let (mut settings, mut conflicts) = (self.settings.clone(), Vec::new());
-        for keys in BTreeSet::from_iter(before.paths().chain(after.paths())) {
-            let (old, new) = (before.only(&keys), after.only(&keys));
-            if old == new {
-                continue;
-            }
-            // An operator who has set the same value again wants it. An undo or a rollback only uncovers it.
-            let (mut current, mut is_chosen) = (new.clone(), false);
-            for (entry, settings) in &later {
-                let next = settings.only(&keys);
-                if next != current {
-                    is_chosen = !entry.is_undo() && !matches!(entry.action, Action::Rollback(_));
-                    current = next;
+        let is_part = |entry: &Entry| entry.label() == Some((CHANGE, name)) && !entry.is_baseline;
+        let newest_first = entries.iter().enumerate().rev();
+        let parts = newest_first
+            .skip_while(|(_, entry)| !is_part(entry))
+            .take_while(|(_, entry)| entry.label() != Some((UNDO, name)))
+            .filter(|(_, entry)| is_part(entry));
+        // An operator who has set the same value again wants it. An undo or a rollback only uncovers it.
+        let is_chosen = |it: &Entry| !it.is_undo() && !matches!(it.action, Action::Rollback(_));
+        let mut states = Vec::from_iter(
+            entries
+                .iter()
+                .map(|it| (is_chosen(it), it.settings.clone())),
+        );
+        let (mut settings, mut conflicts, mut version) =
+            (self.settings.clone(), BTreeSet::new(), None);
+        for (index, change) in parts {
+            // Later temporary changes are no conflict: they stay on top, and the old value applies when they end.
+            let comparable = |settings: &TimedSettings| {
+                let mut settings = settings.clone();
+                settings.expire(now_ms);
+                settings.temporary.retain(|it| it.version <= change.version);
+                settings
+            };
+            let before = states
+                .get(..index)?
+                .last()
+                .map(|it| comparable(&it.1))
+                .unwrap_or_default();
+            let after = comparable(&change.settings);
+            let later = states.iter().skip(index + 1);
+            let later = Vec::from_iter(later.map(|(is_chosen, it)| (*is_chosen, comparable(it))));
+            for keys in BTreeSet::from_iter(before.paths().chain(after.paths())) {
+                let (old, new) = (before.only(&keys), after.only(&keys));
+                if old == new {
+                    continue;
+                }
+                let (mut current, mut is_wanted) = (new.clone(), false);
+                for (is_chosen, settings) in &later {
+                    let next = settings.only(&keys);
+                    if next != current {
+                        (current, is_wanted) = (next, *is_chosen);
+                    }
+                }
+                // The first part that has altered a setting knows its value without the change.
+                conflicts.remove(&keys);
+                if current == new && !is_wanted {
+                    settings.replace_part(&new, old);
+                } else if current != old {
+                    conflicts.insert(keys);
                 }
             }
-            if current == new && !is_chosen {
-                settings.replace_part(&new, old);
-            } else if current != old {
-                conflicts.push(keys.join("."));
-            }
+            states.push((false, settings.clone()));
+            version = Some(change.version);
         }
         Some(Undone {
-            version: change.version,
+            version: version?,
             settings,
-            conflicts,
+            conflicts: conflicts.iter().map(|keys| keys.join(".")).collect(),
         })
     }
 }

@@ -174,7 +174,7 @@ async fn perform(
             settings,
             expires_in: Some(input.expires_in.clone()).filter(|text| !text.trim().is_empty()),
             comment,
-            name: None,
+            ..ChangeRequest::default()
         })
     } else {
         let version = input

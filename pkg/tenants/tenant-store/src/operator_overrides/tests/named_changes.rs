@@ -71,6 +71,37 @@ async fn changes_of_one_setting_are_undone_in_reverse_order() {
     }
 }
 
+#[tokio::test]
+async fn undo_takes_back_a_change_with_its_extensions() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    let extend = async |generator| {
+        let request =
+            json!({"settings": {"metrics_generator": generator}, "name": "a", "extends": true});
+        let change = OperatorChange::Patch(from_value(request).unwrap());
+        process.change(change).await.unwrap().stored
+    };
+    let both = json!({"max_active_series": 100, "max_active_entities": 10});
+    assert!(extend(both).await);
+    process.set(series(200), None).await;
+    assert!(extend(series(100)).await);
+    assert!(!extend(series(100)).await);
+    assert!(extend(json!({"max_active_entities": 20})).await);
+    assert_eq!(process.limits_at(0), (100, 20));
+    for is_first in [true, false] {
+        let undone = process.undo("a").await;
+        assert_eq!((undone.stored, process.limits_at(0)), (is_first, (200, 0)));
+        assert_eq!(undone.conflicts, ["metrics_generator.max_active_series"]);
+    }
+    // The name now stands for a new change.
+    assert!(extend(series(300)).await);
+    let undone = process.undo("a").await;
+    assert_eq!(
+        (undone.conflicts.len(), process.limits_at(0)),
+        (0, (200, 0))
+    );
+}
+
 /// The model is a tenant that gets all changes except the named one.
 #[tokio::test]
 async fn forall_histories_an_undo_equals_leaving_the_change_out() {
