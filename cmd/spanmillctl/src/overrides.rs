@@ -14,6 +14,7 @@ mod selection;
 mod settings_table;
 mod symptoms;
 mod tenants_file;
+mod typed_settings;
 
 pub(crate) use self::report::some_of;
 

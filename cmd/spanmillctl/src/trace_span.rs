@@ -1,6 +1,6 @@
 //! `spanmillctl trace-span`: explains which series spans reach, or which rule discards them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -101,6 +101,15 @@ pub(crate) async fn run_live(mut args: Args, client: &ApiClient) -> anyhow::Resu
     Ok(notice.to_owned() + &explain_with(&args, Some(config))?)
 }
 
+/// Reads a file of JSON as editors and shells save it.
+fn read_json(file: &Path) -> anyhow::Result<Vec<u8>> {
+    let text = settings::read_text(file)?;
+    let json = text.trim_start_matches('\u{feff}');
+    serde_json::from_str::<serde::de::IgnoredAny>(json)
+        .with_context(|| format!("{} is not JSON", file.display()))?;
+    Ok(json.into())
+}
+
 fn explain_with(args: &Args, in_force: Option<TenantConfig>) -> anyhow::Result<String> {
     let options = Options {
         config_file: args.config_file.clone(),
@@ -109,12 +118,7 @@ fn explain_with(args: &Args, in_force: Option<TenantConfig>) -> anyhow::Result<S
     };
     let loaded = app::load(&options);
     let request = input::read(&args.file, zipkin_options(loaded.as_ref().ok()))?;
-    let own_settings = match &args.own_settings {
-        Some(file) => {
-            Some(std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?)
-        }
-        None => None,
-    };
+    let own_settings = args.own_settings.as_deref().map(read_json).transpose()?;
     let invalid = |error: StartError| anyhow!("{}", error.report());
     let loaded = loaded.map_err(invalid)?;
     if in_force.is_none() && loaded.config.overrides.operator_api.enabled {

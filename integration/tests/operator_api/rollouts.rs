@@ -153,6 +153,12 @@ async fn file_is_applied_only_if_it_is_valid_and_removes_only_when_asked() -> an
         .map(|it| format!("overrides {it} {}", file.path().display()));
     fs::write(&file, "tenants: {a: {plan: pro}, b: {plan: gold}}")?;
     fails(&url, &apply, "Nothing is stored").await;
+    fs::write(
+        &file,
+        "tenants: {a: {ingestion: {rate_limit_bytes: x, burst_size_bytes: y}}}",
+    )?;
+    // The test sees the output with escapes.
+    fails(&url, &diff, "from 0\\n  ingestion.").await;
     fs::write(&file, "tenants: {a: {plan: pro}, b: {plan: free}}")?;
     fails(&url, &diff, "New tenants: a, b").await;
     control(&url, &apply).await?;

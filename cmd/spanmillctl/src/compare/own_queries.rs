@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 
 use super::Comparison;
 use super::prometheus_api::Server;
@@ -12,12 +12,7 @@ use super::report::{Report, Row, series_name};
 /// Reads a file of queries.
 pub(super) fn read(file: &Path) -> anyhow::Result<Vec<String>> {
     let name = file.display();
-    let bytes = std::fs::read(file).with_context(|| format!("cannot read {name}"))?;
-    let text = String::from_utf8(bytes)
-        .ok()
-        .filter(|text| !text.contains('\0'));
-    let text = text.with_context(|| format!("{name} is not UTF-8: save it in that encoding"))?;
-    let queries = split(&text);
+    let queries = split(&settings::read_text(file)?);
     ensure!(
         !queries.is_empty(),
         "{name} has no queries: write one on each line"
@@ -108,7 +103,7 @@ async fn evaluate(
 /// Splits a text into queries. A line that is indented or closes a bracket continues a query.
 fn split(text: &str) -> Vec<String> {
     let mut queries: Vec<String> = Vec::new();
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']) {
         if line.trim().is_empty() || line.trim().starts_with('#') {
             continue;
         }
@@ -131,6 +126,11 @@ mod tests {
     #[test]
     fn files_may_have_a_byte_order_mark_comments_and_long_queries() {
         let text = "\u{feff}# calls\r\nup\r\n\r\nsum(\r\n  a # why\r\n)\r\n";
-        assert_eq!(split(text), ["up", "sum(\na # why\n)"]);
+        let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.into(), text.replace('\n', "").into_bytes(), utf16] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write::<_, Vec<u8>>(&file, bytes).unwrap();
+            assert_eq!(read(file.path()).unwrap(), ["up", "sum(\na # why\n)"]);
+        }
     }
 }

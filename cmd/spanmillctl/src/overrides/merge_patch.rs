@@ -4,6 +4,9 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Map, Value};
+use settings::Node;
+
+use super::typed_settings;
 
 /// The maximum number of keys in a path. No setting has half as many.
 const MAX_DEPTH: usize = 16;
@@ -15,10 +18,8 @@ pub(super) struct MergePatch(pub(super) Map<String, Value>);
 impl MergePatch {
     /// Reads a YAML or JSON file.
     pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
-        let name = file.display().to_string();
-        let mut document = settings::read_str(&name, settings::read_text(file)?)?;
-        app::fill_blank_blocks(&mut document);
-        match document.to_json() {
+        let name = file.display();
+        match typed_settings::to_json(settings::read_file(file)?)? {
             Value::Object(settings) => Ok(Self(settings)),
             _ => bail!("{name} has no settings: expected keys such as metrics_generator"),
         }
@@ -29,19 +30,18 @@ impl MergePatch {
         let (path, text) = assignment.split_once('=').with_context(|| {
             format!("expected SETTING=VALUE, not {assignment:?}. A tenant is named with --tenant")
         })?;
-        let text = text.trim();
-        let value = match settings::read_str(path, text)?.to_json() {
-            // An empty variable in a script must not remove a limit.
-            Value::Null => bail!(
-                "{path} has no value: use \"overrides unset\" to remove it, or '\"\"' for empty text"
-            ),
-            // An id such as 007 would lose its zeros.
-            Value::Number(number) if number.is_u64() && text.len() > 1 && text.starts_with('0') => {
-                text.into()
-            }
-            value => value,
-        };
-        self.insert(path, value)
+        let value = settings::read_str(path, text.trim())?;
+        // An empty variable in a script must not remove a limit.
+        ensure!(
+            !value.is_null(),
+            "{path} has no value: use \"overrides unset\" to remove it, or '\"\"' for empty text"
+        );
+        // The path decides the type of the value.
+        let keys = keys(path)?;
+        let nest = |value: Node, key: &String| Node::empty(value.place().clone()).with(key, value);
+        let settings = typed_settings::to_json(keys.iter().rev().fold(value, nest))?;
+        let value = keys.iter().try_fold(&settings, |block, key| block.get(key));
+        self.insert(path, value.cloned().unwrap_or_default())
     }
 
     /// Adds a value at a dotted path. Rejects a path that has a value already.
@@ -100,9 +100,9 @@ mod tests {
             "a.\"d.e\"=007",
             "f=http://h/?q=1",
             "g=\"\"",
+            "plan=1.10",
         ]);
-        let want =
-            json!({"a": {"b": 0, "c": ["x.y", "z"], "d.e": "007"}, "f": "http://h/?q=1", "g": ""});
+        let want = json!({"a": {"b": 0, "c": ["x.y", "z"], "d.e": "007"}, "f": "http://h/?q=1", "g": "", "plan": "1.10"});
         assert_eq!(patch.unwrap(), want);
     }
 
@@ -120,6 +120,7 @@ mod tests {
         for (assignments, want) in [
             (&["acme"][..], "--tenant"),
             (&["a="], "has no value"),
+            (&["a=20.000"], "write 20 or 20000"),
             (&["a..b=1"], "not a path"),
             (&["a.\"b=1"], "not a path"),
             (&["a[0].b=1"], "set as a whole"),

@@ -98,7 +98,8 @@ impl Report {
             }
         }
         for (tenant, problem) in &self.problems {
-            let _ = writeln!(text, "{tenant}: {}", printable(problem));
+            let lines = Vec::from_iter(problem.lines().map(printable));
+            let _ = writeln!(text, "{tenant}: {}", lines.join("\n  "));
         }
         text.extend(self.summary.iter().map(|line| printable(line) + "\n"));
         Ok((text, code))

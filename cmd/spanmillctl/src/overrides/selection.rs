@@ -131,17 +131,39 @@ fn parse_percent(text: &str) -> Result<u64, &'static str> {
 
 /// Returns the cells below the heading `tenant`, one on each line; `None` if the text is no such table.
 fn tenant_column(text: &str, listing: &Listing) -> Option<String> {
-    // Comments can come before the heading, whose first column can have the name #.
     let mut table = text.trim_start_matches('\u{feff}');
-    let heading = loop {
+    let mut has_title = false;
+    loop {
         let (line, rest) = table.split_once(['\n', '\r']).unwrap_or((table, ""));
+        // The first column of the heading can have the name #.
         let after_hash = line.strip_prefix('#');
         let is_comment = after_hash.is_some_and(|it| !it.starts_with([',', ';', '\t']));
-        if table.is_empty() || !(is_comment || line.trim().is_empty()) {
-            break line;
+        if !is_comment && !line.trim().is_empty() {
+            let cells = line
+                .split([',', ';', '\t'])
+                .map(|it| it.trim_matches([' ', '"']));
+            let cells = Vec::from_iter(cells);
+            // Below other lines, this word alone is rather an id in a list.
+            if cells.iter().any(|it| it.eq_ignore_ascii_case("tenant"))
+                && (cells.len() > 1 || !has_title)
+            {
+                return column_below(line, table, listing);
+            }
+            // Spreadsheets put titles and `sep=;` above the heading. A line with a tenant must not be skipped.
+            if line
+                .split([',', ';', '\t', ' ', '"'])
+                .any(|it| listing.tenants.contains_key(it))
+            {
+                return None;
+            }
+            has_title = true;
         }
-        table = rest;
-    };
+        table = Some(rest).filter(|it| !it.is_empty())?;
+    }
+}
+
+/// Returns the column `tenant` of a table that starts with the line `heading`.
+fn column_below(heading: &str, table: &str, listing: &Listing) -> Option<String> {
     // With semicolons or tabs, a comma can be part of a number.
     let separator = [b'\t', b';']
         .into_iter()
@@ -239,6 +261,8 @@ mod tests {
             "TENANT\n007\na",
             "# Orders, by date\n\norder,tenant\n#4711,007\n# paid,b\n#4712, \"a\"",
             "#;tenant\r1;007\r2;a",
+            "sep=;\nprice;tenant\n1,5;007\n2;a",
+            "Orders of März,\n,\norder,tenant\n1,007\n2,a",
             "item,tenant\n5\" disk,007\ndisk,a",
             "name, note, tenant\r\n# x,y,b\r\nx, \"b, c\", 007\r\n\"# 1\",,a",
             "[\"007\", \"a\"]",
@@ -247,6 +271,17 @@ mod tests {
             let list = tenant_column(text, &Listing::default());
             let ids = parse_list(list.as_deref().unwrap_or(text)).unwrap();
             assert_eq!(Vec::from_iter(ids), ["007", "a"], "{text}");
+        }
+    }
+
+    #[test]
+    fn line_above_a_heading_hides_no_tenant() {
+        let listing = Listing {
+            tenants: [("a".to_owned(), TenantResponse::default())].into(),
+            missing: Vec::new(),
+        };
+        for text in ["1,a\norder,tenant\n2,b", "typo\ntenant\na"] {
+            assert_eq!(tenant_column(text, &listing), None, "{text}");
         }
     }
 

@@ -14,6 +14,7 @@ use tenant_store::Reconciliation;
 use super::change::{Mode, named_entries, overrides_path};
 use super::report::{Report, some_of};
 use super::selection::Listing;
+use super::typed_settings;
 use crate::api_client::{ApiClient, Request, for_each};
 
 /// The arguments of both commands.
@@ -221,9 +222,7 @@ fn parse(name: &str, text: &str) -> anyhow::Result<BTreeMap<String, Value>> {
                 id != "*",
                 "{place}: settings for all tenants belong in the runtime file"
             );
-            app::fill_blank_blocks(entry);
-            reject_grouped_digits(entry)?;
-            let settings = match entry.to_json() {
+            let settings = match typed_settings::to_json(entry.clone())? {
                 Value::Null => Map::new(),
                 Value::Object(settings) => settings,
                 _ => bail!("{place}: expected settings, such as {{plan: pro}}"),
@@ -239,19 +238,6 @@ fn parse(name: &str, text: &str) -> anyhow::Result<BTreeMap<String, Value>> {
         "{name} has no tenants; expected for example tenants: {{acme: {{plan: pro}}}}"
     );
     Ok(declared)
-}
-
-/// Rejects a limit such as `20.000`. The server would get the number 20, and could not warn about its spelling.
-fn reject_grouped_digits(node: &settings::Node) -> anyhow::Result<()> {
-    if let Some(whole) = node.written_number().and_then(|it| it.strip_suffix(".000")) {
-        bail!(
-            "{}: {whole}.000 is ambiguous; write {whole} or {whole}000",
-            node.place()
-        );
-    }
-    node.entries()
-        .iter()
-        .try_for_each(|it| reject_grouped_digits(it.value()))
 }
 
 #[cfg(test)]

@@ -93,6 +93,10 @@ fn own_settings_of_the_tenant_apply() {
     assert!(run(&args).unwrap().contains("http_method="));
     args.own_settings = Some(file.clone());
     assert!(!run(&args).unwrap().contains("http_method="));
+    let marked = format!("\u{feff}{own}");
+    let utf16 = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+    std::fs::write(&file, utf16).unwrap();
+    assert!(!run(&args).unwrap().contains("http_method="));
     std::fs::write(&file, r#"{"metrics_generator": {"max_active_series": 1}}"#).unwrap();
     let rejected = run(&args).unwrap_err().to_string();
     assert!(

@@ -4,8 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
 
 use schemars::Schema;
-use settings::Node;
+use serde_json::Value;
 use settings::schema_tree::Tree;
+use settings::{Content, Node};
 
 use crate::overrides_document::OverridesDocument;
 
@@ -74,4 +75,48 @@ fn fill_below(block: &mut Node, prefix: &str) {
             *value = Node::empty(value.place().clone());
         }
     }
+}
+
+/// Turns numbers and booleans into text as they were written, where a setting expects text. `keys` is the path of
+/// `node`.
+///
+/// Call this before the document becomes JSON, in which `1.10` would be `1.1`.
+pub fn keep_text_as_written(node: &mut Node, keys: &[&str]) {
+    let root = SCHEMA.as_value();
+    if let Some(schema) = keys
+        .iter()
+        .try_fold(root, |block, key| schema_of_key(block, key))
+    {
+        keep_text(node, schema);
+    }
+}
+
+fn keep_text(node: &mut Node, schema: &'static Value) {
+    let tree = Tree(SCHEMA.as_value());
+    if matches!(
+        node.content(),
+        Content::Bool(_) | Content::Integer(_) | Content::Float(_)
+    ) && matches!(tree.type_in_words(schema).as_str(), "text" | "secret")
+        && let Ok(text) = settings::decode::<String>(node)
+    {
+        *node = Node::from_json(&text.into(), node.place());
+    }
+    for (key, value) in node.entries_mut() {
+        if let Some(schema) = schema_of_key(schema, key) {
+            keep_text(value, schema);
+        }
+    }
+    if let Some(schema) = tree.resolve(schema).get("items") {
+        node.retain_items(|_, item| {
+            keep_text(item, schema);
+            true
+        });
+    }
+}
+
+/// Returns the schema of a key in a block or a map.
+fn schema_of_key(block: &'static Value, key: &str) -> Option<&'static Value> {
+    let block = Tree(SCHEMA.as_value()).resolve(block);
+    let declared = block.get("properties").and_then(|keys| keys.get(key));
+    declared.or_else(|| block.get("additionalProperties"))
 }

@@ -238,8 +238,11 @@ pub(super) fn merge_patch(input: &Input, label: &str) -> Result<Map<String, Valu
             serde_json::from_str(keys).map_err(|_| "unset must be a list of keys")?;
         insert(&mut patch, &keys, Value::Null)?;
     }
-    let typed =
+    let mut typed =
         settings::read_str(label, input.set.as_str()).map_err(|problems| problems.summary())?;
+    for (path, value) in typed.entries_mut() {
+        overrides::keep_text_as_written(value, &overrides::key_paths::keys(path));
+    }
     match typed.to_json() {
         Value::Null => {}
         Value::Object(entries) => {
