@@ -12,7 +12,10 @@ use super::*;
 const PLANS: &str = "plans:
   free: {metrics_generator: {max_active_series: 500}}
   pro: {metrics_generator: {max_active_series: 9000}}
+  named: {metrics_generator: {processor: {span_metrics: {dimensions: [service.name]}}}}
 overrides: {'*': {plan: free}}";
+
+const DIMENSIONS: &str = "metrics_generator.processor.span_metrics.dimensions";
 
 async fn start() -> anyhow::Result<(Spanmill, NamedTempFile)> {
     let (file, mut config) = (NamedTempFile::new()?, config());
@@ -258,6 +261,37 @@ async fn file_applied_again_with_its_name_repairs_drift_and_is_undone_as_a_whole
         json!({"metrics_generator": {"max_active_series": 700}})
     );
     Ok(())
+}
+
+#[tokio::test]
+async fn preview_has_the_values_in_force_and_the_lost_labels() -> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let url = spanmill.admin("");
+    control(&url, "overrides set --plan named --tenant t0").await?;
+    let steps = async {
+        let preview = async |change: &str| {
+            control(
+                &url,
+                &format!("overrides set {change} --tenant t0 --dry-run --trial 2s"),
+            )
+            .await
+        };
+        let text = preview(&format!("{DIMENSIONS}=[region]")).await?;
+        let in_force = format!(
+            r#"in force: {DIMENSIONS}: ["service.name"] -> ["region"], which loses service.name"#
+        );
+        assert!(
+            text.contains(&in_force) && text.contains("Metrics lose the label service_name."),
+            "{text}"
+        );
+        let text = preview("--plan pro").await?;
+        assert!(
+            text.contains("in force: metrics_generator.max_active_series: 0 -> 9000\n"),
+            "{text}"
+        );
+        Ok(())
+    };
+    under_load(&spanmill, 1, Box::pin(steps)).await
 }
 
 #[tokio::test]

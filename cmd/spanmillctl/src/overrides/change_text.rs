@@ -27,6 +27,19 @@ pub(super) fn result(response: &ChangeResponse) -> String {
 pub(super) fn details(response: &ChangeResponse) -> String {
     let mut text = String::new();
     add_changes(&mut text, &response.changes, response.expires_at.as_deref());
+    for change in &response.in_force {
+        let lost = lost_items(change);
+        if !lost.is_empty() {
+            let _ = writeln!(
+                text,
+                "  in force: {}, which loses {}",
+                line(change),
+                printable(&lost.join(", "))
+            );
+        } else if !response.changes.contains(change) {
+            let _ = writeln!(text, "  in force: {}", line(change));
+        }
+    }
     for path in &response.conflicts {
         let _ = writeln!(
             text,
@@ -82,28 +95,37 @@ fn entry(entry: &HistoryEntry) -> String {
 }
 
 fn add_changes(text: &mut String, changes: &[SettingChange], expires_at: Option<&str>) {
-    let value = |value: &Option<Value>| {
-        value
-            .as_ref()
-            .map_or_else(|| "unset".to_owned(), Value::to_string)
-    };
-    for SettingChange {
-        path,
-        before,
-        after,
-    } in changes
-    {
-        let _ = writeln!(
-            text,
-            "  {}: {} -> {}",
-            printable(path),
-            value(before),
-            value(after)
-        );
+    for change in changes {
+        let _ = writeln!(text, "  {}", line(change));
     }
     if let Some(time) = expires_at {
         let _ = writeln!(text, "  until {time}");
     }
+}
+
+fn line(change: &SettingChange) -> String {
+    let [before, after] = [&change.before, &change.after].map(|value| {
+        value
+            .as_ref()
+            .map_or_else(|| "unset".to_owned(), Value::to_string)
+    });
+    format!("{}: {before} -> {after}", printable(&change.path))
+}
+
+/// Returns the names that a list no longer has, such as dimensions or processors.
+fn lost_items(change: &SettingChange) -> Vec<&str> {
+    fn names(list: Option<&Value>) -> Option<Vec<&str>> {
+        let items = list?.as_array()?.iter();
+        Some(
+            items
+                .filter_map(|it| it.get("name").unwrap_or(it).as_str())
+                .collect(),
+        )
+    }
+    let lists = names(change.before.as_ref()).zip(names(change.after.as_ref()));
+    let (mut before, after) = lists.unwrap_or_default();
+    before.retain(|it| !after.contains(it));
+    before
 }
 
 fn layer(layer: ChangedLayer) -> &'static str {

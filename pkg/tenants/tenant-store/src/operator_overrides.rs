@@ -7,6 +7,7 @@ mod account;
 mod audit_line;
 mod backup;
 mod desired_settings;
+mod in_force;
 mod own_tokens;
 mod proposal;
 
@@ -138,15 +139,18 @@ impl OperatorOverrides {
     ) -> Result<DryRun, UserOverridesError> {
         let loaded = self.load(tenant, change, if_match).await?;
         let proposal = self.propose(tenant, &loaded, change, if_match)?;
-        let layer = ProposedLayer::of(&proposal.entry);
+        let (layer, mut response) = (ProposedLayer::of(&proposal.entry), proposal.response);
+        let mut config = self.overrides.for_tenant(tenant);
+        if proposal.is_needed {
+            let state = layer.state(&self.overrides, tenant)?;
+            response.in_force =
+                in_force::difference(&self.overrides, &state, tenant, &response.changes)?;
+            config = Arc::clone(state.for_tenant(tenant));
+        }
         Ok(DryRun {
-            response: proposal.response,
-            config: if proposal.is_needed {
-                layer.config(&self.overrides, tenant)?
-            } else {
-                self.overrides.for_tenant(tenant)
-            },
+            response,
             layer,
+            config,
         })
     }
 

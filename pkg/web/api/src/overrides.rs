@@ -100,6 +100,9 @@ pub struct ChangeResponse {
     pub version: u64,
     /// The difference in this layer.
     pub changes: Vec<SettingChange>,
+    /// For a dry run, the difference in the settings in force, which come from all layers. It has no secrets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub in_force: Vec<SettingChange>,
     /// The time at which the change goes back.
     pub expires_at: Option<String>,
     /// Sentences about parts of the change that have no effect, and about settings that may not do what was meant.
@@ -163,6 +166,9 @@ pub struct SeriesEstimate {
     /// The labels that kept getting new values during the trial. With any, `series_after` is only a lower bound.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub growing_labels: Vec<String>,
+    /// The labels that a metric had in the trial only with the present settings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_labels: Vec<String>,
     /// The metrics of which series end or start.
     pub metrics: Vec<MetricChange>,
     /// The trial of the new settings, if one was needed.

@@ -270,6 +270,10 @@ fn result(response: &ChangeResponse, input: &Input) -> Markup {
                 @else { "Preview of going back to version " (input.version) ". To do it, press Go back in the history." }
             }
             (difference(&response.changes))
+            @if !response.in_force.is_empty() && response.in_force != response.changes {
+                div.dim { "Values in force, with those of the plan and the defaults:" }
+                (difference(&response.in_force))
+            }
             ul {
                 @if let Some(time) = &response.expires_at { li { "The change expires at " (date(time)) "." } }
                 @for sentence in sentences { li { (sentence) } }

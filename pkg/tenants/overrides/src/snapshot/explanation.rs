@@ -39,7 +39,11 @@ pub struct ExplainedSetting {
 
 impl Snapshot {
     /// Returns each setting of a tenant with its layer, in the order of the layout.
-    pub(crate) fn explain(&self, tenant: &TenantId) -> Result<Vec<ExplainedSetting>, Problems> {
+    ///
+    /// # Errors
+    ///
+    /// If a value does not fit. This cannot happen, because each layer was checked.
+    pub fn explain(&self, tenant: &TenantId) -> Result<Vec<ExplainedSetting>, Problems> {
         let merged = self.merged_document(Some(tenant))?;
         let (document, processor) = (
             to_public_json(&merged)?,

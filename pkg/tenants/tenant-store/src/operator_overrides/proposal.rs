@@ -19,7 +19,7 @@ use serde_json::{Map, Value};
 use settings::{Problem, duration};
 use tenant_config::TenantConfig;
 
-use super::{DryRun, OperatorChange};
+use super::{DryRun, OperatorChange, in_force};
 use crate::attribution::Action;
 use crate::error::invalid;
 use crate::record::timed_settings::{Edit, TimedSettings};
@@ -73,7 +73,7 @@ impl ProposedLayer {
         ))
     }
 
-    fn state(
+    pub(super) fn state(
         &self,
         overrides: &Overrides,
         tenant: &TenantId,
@@ -116,10 +116,12 @@ impl DryRun {
             before: it.before,
             after: it.after,
         });
+        let changes = Vec::from_iter(changes);
         let response = ChangeResponse {
             tenant: tenant.to_string(),
             layer: ChangedLayer::Api,
-            changes: changes.collect(),
+            in_force: in_force::difference(overrides, &state, tenant, &changes)?,
+            changes,
             warnings: warnings.iter().map(ToString::to_string).collect(),
             ..ChangeResponse::default()
         };

@@ -125,7 +125,7 @@ impl Tenants {
         response
     }
 
-    /// Returns the warnings of a preview: limits that would reject the present traffic, and labels that keep growing.
+    /// Returns the warnings of a preview: limits that would reject the present traffic, and lost and growing labels.
     async fn preview_warnings(
         &self,
         tenant: &TenantId,
@@ -148,9 +148,14 @@ impl Tenants {
             .iter()
             .flat_map(|estimate| &estimate.growing_labels);
         let growing = labels.map(|label| format!("The label {label} keeps getting new values. If it is an id, its series will reach any limit. A longer trial shows whether the growth ends."));
+        let lost = preview.estimate.iter().flat_map(|it| &it.lost_labels);
+        let lost = lost.map(|label| {
+            format!("Metrics lose the label {label}. Queries and alerts that use it stop working.")
+        });
         LIMITS
             .iter()
             .filter_map(|limit| (limit.preview)(&proposal))
+            .chain(lost)
             .chain(growing)
             .collect()
     }

@@ -80,6 +80,9 @@ pub(super) fn estimate(
             .flat_map(|it| &it.growing_labels)
             .cloned()
             .collect(),
+        lost_labels: comparison
+            .map(Comparison::dropped_labels)
+            .unwrap_or_default(),
         ..SeriesEstimate::default()
     };
     let (mut label_sets, empty) = (0, FamilySurvey::default());
