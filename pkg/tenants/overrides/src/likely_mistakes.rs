@@ -5,6 +5,7 @@
 
 mod amounts;
 mod attribute_names;
+mod below_plan;
 mod destinations;
 mod filters;
 mod relabel_rules;
@@ -79,6 +80,24 @@ pub(crate) fn in_layer_alone(layer: &Layer) -> Problems {
 pub(crate) fn in_sent_metrics(layer: &Layer, config: &TenantConfig) -> Problems {
     let mut linter = Linter::alone(layer);
     linter.sent_metrics(config);
+    linter.warnings
+}
+
+/// Returns the warnings about the values of a tenant's layer that give it less than its plan. `planned` has the layers
+/// up to the plan, and `remedy` says how to remove such a value.
+pub(crate) fn below_plan(
+    layer: &Layer,
+    planned: &[&Layer],
+    above: &[&Layer],
+    plan: &str,
+    remedy: &str,
+) -> Problems {
+    let mut linter = Linter {
+        below: planned,
+        above,
+        ..Linter::alone(layer)
+    };
+    linter.below_plan(plan, remedy);
     linter.warnings
 }
 

@@ -205,6 +205,7 @@ impl Snapshot {
             found.extend(subject.in_layer((name, layer), &below));
         }
         found.extend(subject.hidden_in_entry());
+        found.extend(subject.below_plan());
         found.extend(subject.conflicts(self.for_tenant(tenant)));
         found.extend(subject.headers(self.for_tenant(tenant)));
         found.extend(subject.sent_metrics(LayerName::Tenant.., self.for_tenant(tenant)));
@@ -285,6 +286,29 @@ impl<'a> Subject<'a> {
                     }
                 },
             );
+        }
+        found
+    }
+
+    /// Returns a warning for each value of the operator that gives the tenant less than its plan.
+    fn below_plan(&self) -> Vec<SettingWarning> {
+        let layer = |wanted| self.layers.iter().find(|(name, _)| *name == wanted);
+        let (Some(plan), Some(&operator)) = (self.plan, layer(LayerName::Operator)) else {
+            return Vec::new();
+        };
+        let planned = Vec::from_iter(self.below(LayerName::Tenant).into_iter().map(|it| it.1));
+        let check = |layer: NamedLayer<'_>, above: &[&Layer], remedy| {
+            let found = likely_mistakes::below_plan(layer.1, &planned, above, plan, remedy);
+            Vec::from_iter(found.into_iter().map(|it| self.warning(layer, it)))
+        };
+        let mut found = check(
+            operator,
+            &[],
+            r#"remove it with "spanmillctl overrides unset""#,
+        );
+        // If the file selects the plan, its author has seen both values.
+        if let Some(&entry) = layer(LayerName::Tenant).filter(|_| operator.1.plan.is_some()) {
+            found.extend(check(entry, &[operator.1], "remove it here"));
         }
         found
     }

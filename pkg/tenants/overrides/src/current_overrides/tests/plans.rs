@@ -181,3 +181,75 @@ fn names_the_settings_of_a_plan_that_a_tenant_would_not_get() {
         assert_eq!(paths.concat(), want, "{id} {document}");
     }
 }
+
+#[test]
+fn value_that_gives_a_tenant_less_than_its_plan_gets_a_warning() {
+    let file = "plans:
+  free: {metrics_generator: {max_active_series: 10}}
+  pro: {metrics_generator: {max_active_series: 20, processors: [span-metrics, service-graphs]}}
+  top: {metrics_generator: {max_active_series: 0}}
+overrides:
+  '*': {plan: free}
+  entry: {metrics_generator: {max_active_series: 5}}";
+    let limit = |limit: u64| json!({"max_active_series": limit});
+    let fewer = json!({"processors": ["span-metrics"]});
+    for (name, id, plan, generator, want) in [
+        ("lower", "a", Some("pro"), limit(15), "pro, which has 20"),
+        ("plan of all", "a", None, limit(5), "free, which has 10"),
+        ("equal", "a", Some("pro"), limit(20), ""),
+        ("higher", "a", Some("free"), limit(15), ""),
+        ("no limit", "a", Some("pro"), limit(0), ""),
+        (
+            "plan without a limit",
+            "a",
+            Some("top"),
+            limit(15),
+            "top, which has no limit",
+        ),
+        ("no plan", "a", Some(""), limit(1), ""),
+        (
+            "processors",
+            "a",
+            Some("pro"),
+            fewer,
+            "pro, which has service-graphs",
+        ),
+        (
+            "entry after an order",
+            "entry",
+            Some("pro"),
+            json!({}),
+            "pro, which has 20",
+        ),
+        ("entry and plan in one file", "entry", None, json!({}), ""),
+        ("replaced entry", "entry", Some("pro"), limit(30), ""),
+    ] {
+        let harness = Harness::new(CONFIG, file);
+        let mut document = json!({"metrics_generator": generator});
+        if let Some(plan) = plan {
+            document["plan"] = json!(plan);
+        }
+        harness.store(id, &document);
+        let warnings = harness.reloader.overrides.warnings(None);
+        let found = warnings.iter().filter_map(|it| {
+            let rest = it
+                .message
+                .strip_prefix("holds the tenant below its plan ")?;
+            rest.split(';').next()
+        });
+        assert_eq!(String::from_iter(found), want, "{name}");
+    }
+}
+
+#[test]
+fn warning_about_a_value_below_the_plan_follows_the_plan() {
+    let mut harness = Harness::new(CONFIG, FILE);
+    harness.store(
+        "c",
+        &json!({"metrics_generator": {"max_active_series": 15}}),
+    );
+    for (limit, want) in [("10", ""), ("16", "- max_active_series"), ("15", "")] {
+        harness.reload(&FILE.replace("10", limit));
+        assert_eq!(harness.warned(Some("c")).concat(), want, "{limit}");
+    }
+}
