@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+use api::overrides::ChangeRequest;
+
 use crate::api_client::{ApiClient, Request};
 use crate::options::{Output, TenantArgument};
 
@@ -46,6 +48,10 @@ pub(crate) struct Args {
 enum Command {
     Set(change::Set),
     Unset(change::Unset),
+    /// Adds items to a list of one tenant or of many, and keeps the other items, also those of a plan
+    Add(change::Items),
+    /// Removes items from a list of one tenant or of many, and keeps the other items, also those of a plan
+    Remove(change::Items),
     /// Lists the changes through the API, newest first
     History,
     Rollback(change::Rollback),
@@ -70,6 +76,9 @@ impl Args {
         match &self.command {
             Some(Command::Set(set)) => set.options.rollout.selection.is_given(),
             Some(Command::Unset(unset)) => unset.options.rollout.selection.is_given(),
+            Some(Command::Add(items) | Command::Remove(items)) => {
+                items.options.rollout.selection.is_given()
+            }
             Some(Command::Undo(undo)) => undo.selection.is_given(),
             Some(Command::Diff(_) | Command::Apply(_)) => true,
             Some(Command::History | Command::Rollback(_)) | None => false,
@@ -97,9 +106,33 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<(Stri
             let request = rollback.request(&path().await?)?;
             output.format(&client.send(&request).await?, change_text::result)
         }
-        Some(Command::Set(set)) => return set.options.run(set.patch()?, client, output).await,
+        Some(Command::Set(set)) => {
+            let body = ChangeRequest {
+                settings: set.patch()?.0,
+                ..ChangeRequest::default()
+            };
+            return set.options.run(body, client, output).await;
+        }
         Some(Command::Unset(unset)) => {
-            return unset.options.run(unset.patch()?, client, output).await;
+            let body = ChangeRequest {
+                settings: unset.patch()?.0,
+                ..ChangeRequest::default()
+            };
+            return unset.options.run(body, client, output).await;
+        }
+        Some(Command::Add(items)) => {
+            let body = ChangeRequest {
+                add: items.patch()?.0,
+                ..ChangeRequest::default()
+            };
+            return items.options.run(body, client, output).await;
+        }
+        Some(Command::Remove(items)) => {
+            let body = ChangeRequest {
+                remove: items.patch()?.0,
+                ..ChangeRequest::default()
+            };
+            return items.options.run(body, client, output).await;
         }
         Some(Command::Undo(undo)) => return undo.run(client).await?.finish(output),
         Some(Command::Apply(file)) => return file.apply(client).await?.finish(output),

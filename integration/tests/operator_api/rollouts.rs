@@ -295,6 +295,52 @@ async fn preview_has_the_values_in_force_and_the_lost_labels() -> anyhow::Result
 }
 
 #[tokio::test]
+async fn item_is_added_to_the_list_that_each_tenant_has() -> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let url = spanmill.admin("");
+    create(&url, 3).await?;
+    control(&url, "overrides set --plan named --tenant t1").await?;
+    control(
+        &url,
+        &format!("overrides set {DIMENSIONS}=[region,team] --tenant t2"),
+    )
+    .await?;
+    let lists = async || {
+        let mut lists = Vec::new();
+        for tenant in ["t0", "t1", "t2"] {
+            let mut settings = stored(&url, tenant).await?;
+            lists.push(
+                settings["metrics_generator"]["processor"]["span_metrics"]["dimensions"].take(),
+            );
+        }
+        anyhow::Ok(Value::from(lists))
+    };
+    let add =
+        format!("overrides add {DIMENSIONS}=region --name add --all-tenants --watch 0s --yes");
+    for new in [3, 0] {
+        let text = control(&url, &add).await?;
+        assert!(
+            text.contains(&format!("3, of which {new} are new")),
+            "{text}"
+        );
+        assert_eq!(
+            lists().await?,
+            json!([["region"], ["service.name", "region"], ["region", "team"]])
+        );
+    }
+    fails(
+        &url,
+        &add.replace("=region", "=other"),
+        "has this name and other settings",
+    )
+    .await;
+    control(&url, "overrides undo add --all-tenants").await?;
+    control(&url, &format!("overrides remove {DIMENSIONS}=service.name,team --name remove --all-tenants --watch 0s --yes")).await?;
+    assert_eq!(lists().await?, json!([null, [], ["region"]]));
+    Ok(())
+}
+
+#[tokio::test]
 async fn trace_span_uses_a_filter_from_the_api() -> anyhow::Result<()> {
     let (spanmill, _file) = start().await?;
     let filter = json!({"exclude": {"match_type": "strict", "attributes": [{"key": "name", "value": "pay"}]}});

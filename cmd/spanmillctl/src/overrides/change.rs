@@ -1,4 +1,4 @@
-//! The arguments of `spanmillctl overrides set`, `unset`, `undo` and `rollback`, and their requests.
+//! The arguments of `spanmillctl overrides set`, `unset`, `add`, `remove`, `undo` and `rollback`, and their requests.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -50,6 +50,18 @@ pub(super) struct Unset {
     /// The dotted path of a setting or of a block, or `plan`
     #[arg(value_name = "SETTING", required = true)]
     paths: Vec<String>,
+
+    #[command(flatten)]
+    pub(super) options: PatchOptions,
+}
+
+/// The arguments of `add` and `remove`.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Items {
+    /// The dotted path of a list, and an item or a list of items in YAML, such as
+    /// metrics_generator.processors=service-graphs
+    #[arg(value_name = "SETTING=ITEM", required = true)]
+    assignments: Vec<String>,
 
     #[command(flatten)]
     pub(super) options: PatchOptions,
@@ -173,6 +185,17 @@ impl Unset {
     }
 }
 
+impl Items {
+    /// Returns the lists that the arguments describe.
+    pub(super) fn patch(&self) -> anyhow::Result<MergePatch> {
+        let mut patch = MergePatch::default();
+        for assignment in &self.assignments {
+            patch.assign_items(assignment)?;
+        }
+        Ok(patch)
+    }
+}
+
 impl Rollback {
     /// Returns the request for the tenant's overrides at `path`.
     pub(super) fn request(&self, path: &str) -> anyhow::Result<Request> {
@@ -281,17 +304,16 @@ impl PatchOptions {
     /// Changes one tenant or the selected ones. Returns the text to print and the exit code.
     pub(super) async fn run(
         &self,
-        patch: MergePatch,
+        body: ChangeRequest,
         client: &ApiClient,
         output: Output,
     ) -> anyhow::Result<(String, ExitCode)> {
         let change = &self.change;
         let body = ChangeRequest {
-            settings: patch.0,
             expires_in: self.expires_in.map(|time| format!("{}s", time.as_secs())),
             comment: change.comment.clone().unwrap_or_default(),
             name: self.name.clone(),
-            ..ChangeRequest::default()
+            ..body
         };
         if self.rollout.selection.is_given() {
             ensure!(

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Map, Value};
-use settings::Node;
+use settings::{Content, Node};
 
 use super::typed_settings;
 
@@ -42,6 +42,19 @@ impl MergePatch {
         let settings = typed_settings::to_json(keys.iter().rev().fold(value, nest))?;
         let value = keys.iter().try_fold(&settings, |block, key| block.get(key));
         self.insert(path, value.cloned().unwrap_or_default())
+    }
+
+    /// Adds `PATH=ITEM` or `PATH=[ITEMS]` as a list.
+    pub(super) fn assign_items(&mut self, assignment: &str) -> anyhow::Result<()> {
+        let (path, item) = assignment.split_once('=').with_context(|| {
+            format!("expected SETTING=ITEM, not {assignment:?}. A tenant is named with --tenant")
+        })?;
+        match settings::read_str(path, item.trim())?.content() {
+            Content::Null => bail!("{path} has no item: write one after the ="),
+            Content::Sequence(_) => self.assign(assignment),
+            // As in YAML, commas then separate items.
+            _ => self.assign(&format!("{path}=[{item}]")),
+        }
     }
 
     /// Adds a value at a dotted path. Rejects a path that has a value already.
@@ -104,6 +117,20 @@ mod tests {
         ]);
         let want = json!({"a": {"b": 0, "c": ["x.y", "z"], "d.e": "007"}, "f": "http://h/?q=1", "g": "", "plan": "1.10"});
         assert_eq!(patch.unwrap(), want);
+    }
+
+    #[test]
+    fn items_become_a_list() {
+        for (items, want) in [
+            ("1.10", json!(["1.10"])),
+            ("a, b", json!(["a", "b"])),
+            (" [a,b]", json!(["a", "b"])),
+            ("{a: b}", json!([{"a": "b"}])),
+        ] {
+            let mut patch = MergePatch::default();
+            patch.assign_items(&format!("forwarders={items}")).unwrap();
+            assert_eq!(patch.0["forwarders"], want);
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ const BATCH: usize = 50;
 const NAMED: usize = 10;
 
 /// The fields of requests that older nodes reject.
-const NEWER_FIELDS: &[&str] = &["name", "skip_preview", "extends"];
+const NEWER_FIELDS: &[&str] = &["name", "skip_preview", "extends", "add", "remove"];
 
 /// The outcome of a command for many tenants. This is also its JSON.
 #[derive(Debug, Default, Serialize)]

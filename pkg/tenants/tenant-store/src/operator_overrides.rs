@@ -8,6 +8,7 @@ mod audit_line;
 mod backup;
 mod desired_settings;
 mod in_force;
+mod list_edits;
 mod own_tokens;
 mod proposal;
 

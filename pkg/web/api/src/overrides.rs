@@ -37,6 +37,12 @@ pub struct ChangeRequest {
     /// Settings in the layout of an entry of the runtime file; the key `plan` selects a plan. For
     /// `PATCH` this is a JSON merge patch, in which null removes a setting.
     pub settings: Map<String, Value>,
+    /// For `PATCH`, items to add to lists, in the same layout. The tenant keeps the other items, also inherited ones.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub add: Map<String, Value>,
+    /// For `PATCH`, items to remove from lists, in the same layout.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub remove: Map<String, Value>,
     /// The duration after which the change goes back, such as `24h`; from 1s to 366 days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_in: Option<String>,

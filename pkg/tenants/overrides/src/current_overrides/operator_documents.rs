@@ -60,6 +60,13 @@ impl Overrides {
         state
     }
 
+    /// Returns the state that a tenant has with a stored document and without its own settings.
+    pub fn without_own_settings(&self, tenant: &TenantId, document: Value) -> Snapshot {
+        let mut state = self.with_stored_document(tenant, document);
+        state.set_api_layer(tenant, None);
+        state
+    }
+
     /// Applies stored documents of operators. `None` removes a tenant's document. An invalid one
     /// shows in [`Overrides::rejected`]. Blocks.
     pub fn set_operator_documents(&self, documents: Vec<(TenantId, Option<Value>)>) {

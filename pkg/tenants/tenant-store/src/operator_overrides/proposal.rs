@@ -19,7 +19,7 @@ use serde_json::{Map, Value};
 use settings::{Problem, duration};
 use tenant_config::TenantConfig;
 
-use super::{DryRun, OperatorChange, in_force};
+use super::{DryRun, OperatorChange, in_force, list_edits};
 use crate::attribution::Action;
 use crate::error::invalid;
 use crate::record::timed_settings::{Edit, TimedSettings};
@@ -148,18 +148,35 @@ impl Proposal {
         let mut has_new_label = name.is_some() && named.is_none();
         let entry = match change {
             OperatorChange::Patch(request) | OperatorChange::Replace(request) => {
-                let mut edits = edits_of(request)?;
-                warnings = ineffective_edits(record, &edits);
-                if matches!(change, OperatorChange::Replace(_)) {
+                let is_replacement = matches!(change, OperatorChange::Replace(_));
+                if is_replacement && !(request.add.is_empty() && request.remove.is_empty()) {
+                    return Err(invalid(
+                        "add",
+                        "PUT takes neither add nor remove; use PATCH",
+                    ));
+                }
+                let mut edits = edits_of(&request.settings)?;
+                let earlier = named.filter(|_| !request.extends);
+                let base = earlier.map_or(&record.settings, |it| &it.settings);
+                let items = [
+                    (edits_of(&request.remove)?, false),
+                    (edits_of(&request.add)?, true),
+                ];
+                let lists =
+                    list_edits::resolve(overrides, tenant, base, &edits, items, &mut warnings)?;
+                edits.extend(lists.iter().cloned());
+                warnings.extend(ineffective_edits(record, &edits));
+                if is_replacement {
                     edits.push(Edit::removal(Vec::new()));
                 } else {
                     warnings.extend(empty_blocks(request));
                 }
                 let expires_ms = expiry(request, now_ms)?;
-                if let Some(earlier) = named.filter(|_| !request.extends) {
+                if let Some(earlier) = earlier {
                     check_repetition(earlier, edits, expires_ms)?;
                     return Ok(Self::unchanged(tenant, record, Vec::new()));
                 }
+                list_edits::reject_temporary(base, &lists)?;
                 let mut settings = record.settings.clone();
                 settings.edit(edits, record.last_version.saturating_add(1), expires_ms);
                 Entry {
@@ -240,8 +257,8 @@ fn check_repetition(
         .ok_or(UserOverridesError::NameInUse(earlier.version))
 }
 
-fn edits_of(request: &ChangeRequest) -> Result<Vec<Edit>, UserOverridesError> {
-    let patch = Value::from(request.settings.clone());
+fn edits_of(settings: &Map<String, Value>) -> Result<Vec<Edit>, UserOverridesError> {
+    let patch = Value::from(settings.clone());
     check_size(&patch).map_err(UserOverridesError::Invalid)?;
     // Certificates of destinations and queries are longer than the texts that tenants may set.
     let mut short_texts = patch.clone();

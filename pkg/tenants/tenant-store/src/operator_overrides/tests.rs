@@ -16,6 +16,7 @@ use crate::{AccountChange, StoredLayers, TenantStoreMetrics};
 mod audit_log;
 mod backup;
 mod inherited_headers;
+mod list_edits;
 mod local_copies;
 mod named_changes;
 mod older_store;
