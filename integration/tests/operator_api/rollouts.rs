@@ -12,7 +12,10 @@ use super::*;
 const PLANS: &str = "plans:
   free: {metrics_generator: {max_active_series: 500}}
   pro: {metrics_generator: {max_active_series: 9000}}
+  named: {metrics_generator: {processor: {span_metrics: {dimensions: [service.name]}}}}
 overrides: {'*': {plan: free}}";
+
+const DIMENSIONS: &str = "metrics_generator.processor.span_metrics.dimensions";
 
 async fn start() -> anyhow::Result<(Spanmill, NamedTempFile)> {
     let (file, mut config) = (NamedTempFile::new()?, config());
@@ -153,6 +156,12 @@ async fn file_is_applied_only_if_it_is_valid_and_removes_only_when_asked() -> an
         .map(|it| format!("overrides {it} {}", file.path().display()));
     fs::write(&file, "tenants: {a: {plan: pro}, b: {plan: gold}}")?;
     fails(&url, &apply, "Nothing is stored").await;
+    fs::write(
+        &file,
+        "tenants: {a: {ingestion: {rate_limit_bytes: x, burst_size_bytes: y}}}",
+    )?;
+    // The test sees the output with escapes.
+    fails(&url, &diff, "from 0\\n  ingestion.").await;
     fs::write(&file, "tenants: {a: {plan: pro}, b: {plan: free}}")?;
     fails(&url, &diff, "New tenants: a, b").await;
     control(&url, &apply).await?;
@@ -167,6 +176,167 @@ async fn file_is_applied_only_if_it_is_valid_and_removes_only_when_asked() -> an
             [want, json!({"plan": "free"})]
         );
     }
+    Ok(())
+}
+
+/// Creates the tenants `t0`, `t1` and so on.
+async fn create(url: &str, tenants: usize) -> anyhow::Result<()> {
+    for index in 0..tenants {
+        let request = client().post(format!("{url}/api/v1/tenants/t{index}/create"));
+        let request = request.header("Content-Type", "application/json");
+        text_of(request.body("{}")).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn undo_stops_a_rollout_and_leaves_no_tenant_with_the_change() -> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let url = spanmill.admin("");
+    create(&url, 120).await?;
+    // Without a wait, the undo meets a wave that is being written.
+    for (name, watch) in [("slow", "10s"), ("fast", "0s")] {
+        let set = format!(
+            "overrides set metrics_generator.max_active_series=700 --name {name} --all-tenants --watch {watch} --yes"
+        );
+        let undo = async {
+            eventually("the first wave", || async {
+                ensure!(stored(&url, "t0").await? != json!({}));
+                Ok(())
+            })
+            .await?;
+            control(
+                &url,
+                &format!("overrides undo {name} --all-tenants --comment=typo"),
+            )
+            .await
+        };
+        let (rollout, undo) = tokio::join!(control(&url, &set), undo);
+        undo?;
+        match rollout {
+            Ok(text) => assert_eq!(
+                name, "fast",
+                "only that one can end before the undo: {text}"
+            ),
+            Err(error) => {
+                let error = error.to_string();
+                assert!(
+                    error.contains("Stopped: the change was undone for t")
+                        && error.contains("(typo)"),
+                    "{error}"
+                );
+            }
+        }
+        for index in 0..120 {
+            assert_eq!(
+                stored(&url, &format!("t{index}")).await?,
+                json!({}),
+                "{name}: t{index}"
+            );
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn file_applied_again_with_its_name_repairs_drift_and_is_undone_as_a_whole()
+-> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let (url, file) = (spanmill.admin(""), NamedTempFile::new()?);
+    let declared =
+        json!({"metrics_generator": {"max_active_series": 600, "max_active_entities": 60}});
+    fs::write(&file, json!({"tenants": {"a": declared}}).to_string())?;
+    let apply = format!("overrides apply {} --name 1a2b", file.path().display());
+    control(&url, &apply).await?;
+    control(
+        &url,
+        "overrides set metrics_generator.max_active_series=700 --tenant a",
+    )
+    .await?;
+    control(&url, &apply).await?;
+    assert_eq!(stored(&url, "a").await?, declared);
+    control(&url, "overrides undo 1a2b --all-tenants").await?;
+    assert_eq!(
+        stored(&url, "a").await?,
+        json!({"metrics_generator": {"max_active_series": 700}})
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn preview_has_the_values_in_force_and_the_lost_labels() -> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let url = spanmill.admin("");
+    control(&url, "overrides set --plan named --tenant t0").await?;
+    let steps = async {
+        let preview = async |change: &str| {
+            control(
+                &url,
+                &format!("overrides set {change} --tenant t0 --dry-run --trial 2s"),
+            )
+            .await
+        };
+        let text = preview(&format!("{DIMENSIONS}=[region]")).await?;
+        let in_force = format!(
+            r#"in force: {DIMENSIONS}: ["service.name"] -> ["region"], which loses service.name"#
+        );
+        assert!(
+            text.contains(&in_force) && text.contains("Metrics lose the label service_name."),
+            "{text}"
+        );
+        let text = preview("--plan pro").await?;
+        assert!(
+            text.contains("in force: metrics_generator.max_active_series: 0 -> 9000\n"),
+            "{text}"
+        );
+        Ok(())
+    };
+    under_load(&spanmill, 1, Box::pin(steps)).await
+}
+
+#[tokio::test]
+async fn item_is_added_to_the_list_that_each_tenant_has() -> anyhow::Result<()> {
+    let (spanmill, _file) = start().await?;
+    let url = spanmill.admin("");
+    create(&url, 3).await?;
+    control(&url, "overrides set --plan named --tenant t1").await?;
+    control(
+        &url,
+        &format!("overrides set {DIMENSIONS}=[region,team] --tenant t2"),
+    )
+    .await?;
+    let lists = async || {
+        let mut lists = Vec::new();
+        for tenant in ["t0", "t1", "t2"] {
+            let mut settings = stored(&url, tenant).await?;
+            lists.push(
+                settings["metrics_generator"]["processor"]["span_metrics"]["dimensions"].take(),
+            );
+        }
+        anyhow::Ok(Value::from(lists))
+    };
+    let add =
+        format!("overrides add {DIMENSIONS}=region --name add --all-tenants --watch 0s --yes");
+    for new in [3, 0] {
+        let text = control(&url, &add).await?;
+        assert!(
+            text.contains(&format!("3, of which {new} are new")),
+            "{text}"
+        );
+        assert_eq!(
+            lists().await?,
+            json!([["region"], ["service.name", "region"], ["region", "team"]])
+        );
+    }
+    fails(
+        &url,
+        &add.replace("=region", "=other"),
+        "has this name and other settings",
+    )
+    .await;
+    control(&url, "overrides undo add --all-tenants").await?;
+    control(&url, &format!("overrides remove {DIMENSIONS}=service.name,team --name remove --all-tenants --watch 0s --yes")).await?;
+    assert_eq!(lists().await?, json!([null, [], ["region"]]));
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The arguments of `spanmillctl overrides set`, `unset`, `undo` and `rollback`, and their requests.
+//! The arguments of `spanmillctl overrides set`, `unset`, `add`, `remove`, `undo` and `rollback`, and their requests.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use api::overrides::{
-    ChangeRequest, ChangedLayer, RollbackRequest, UndoRequest, change_name, first_removal,
+    ChangeRequest, ChangedLayer, HistoryEntry, HistoryResponse, RollbackRequest, UndoRequest,
+    change_name, first_removal,
 };
 use clap::builder::NonEmptyStringValueParser;
 use reqwest::Method;
@@ -54,6 +55,18 @@ pub(super) struct Unset {
     pub(super) options: PatchOptions,
 }
 
+/// The arguments of `add` and `remove`.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct Items {
+    /// The dotted path of a list, and an item or a list of items in YAML, such as
+    /// metrics_generator.processors=service-graphs
+    #[arg(value_name = "SETTING=ITEM", required = true)]
+    assignments: Vec<String>,
+
+    #[command(flatten)]
+    pub(super) options: PatchOptions,
+}
+
 /// Goes back to an earlier version. This creates a new version
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Rollback {
@@ -69,7 +82,7 @@ pub(super) struct Rollback {
     options: ChangeOptions,
 }
 
-/// Takes a named change back. Settings that were changed again keep their values, and are listed
+/// Takes a named change back, and stops its rollout. Settings that were changed again keep their values, and are listed
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Undo {
     /// The name that the change got with --name
@@ -172,6 +185,17 @@ impl Unset {
     }
 }
 
+impl Items {
+    /// Returns the lists that the arguments describe.
+    pub(super) fn patch(&self) -> anyhow::Result<MergePatch> {
+        let mut patch = MergePatch::default();
+        for assignment in &self.assignments {
+            patch.assign_items(assignment)?;
+        }
+        Ok(patch)
+    }
+}
+
 impl Rollback {
     /// Returns the request for the tenant's overrides at `path`.
     pub(super) fn request(&self, path: &str) -> anyhow::Result<Request> {
@@ -212,15 +236,21 @@ impl Undo {
         } else {
             Mode::Store
         };
-        let request = |mode: Mode, tenant: &str| {
-            mode.request(&format!("{}/undo", overrides_path(tenant)))
-                .json(Method::POST, &body)
-        };
+        let request = |mode: Mode, tenant: &str| undo_request(mode, tenant, &body);
         let mut report = Report::default();
         // An undo is a remedy, so a tenant that fails must not hold up the others.
         report
             .send(client, &tenants, usize::MAX, |id| request(mode, id))
             .await;
+        // A running rollout may have changed tenants behind this pass, and ended before it could see an undo.
+        if report.stored() > 0 {
+            let unchanged = report.results.extract_if(.., |it| !it.stored);
+            let unchanged = Vec::from_iter(unchanged.map(|it| it.tenant));
+            report
+                .send(client, &unchanged, usize::MAX, |id| request(mode, id))
+                .await;
+            report.results.sort_by(|a, b| a.tenant.cmp(&b.tenant));
+        }
         let undone = report
             .results
             .iter()
@@ -274,16 +304,16 @@ impl PatchOptions {
     /// Changes one tenant or the selected ones. Returns the text to print and the exit code.
     pub(super) async fn run(
         &self,
-        patch: MergePatch,
+        body: ChangeRequest,
         client: &ApiClient,
         output: Output,
     ) -> anyhow::Result<(String, ExitCode)> {
         let change = &self.change;
         let body = ChangeRequest {
-            settings: patch.0,
             expires_in: self.expires_in.map(|time| format!("{}s", time.as_secs())),
             comment: change.comment.clone().unwrap_or_default(),
             name: self.name.clone(),
+            ..body
         };
         if self.rollout.selection.is_given() {
             ensure!(
@@ -333,6 +363,28 @@ impl Mode {
 /// Returns the path of the operator's settings for a tenant.
 pub(super) fn overrides_path(tenant: &str) -> String {
     format!("/api/v1/tenants/{tenant}/overrides")
+}
+
+/// Returns the request that undoes a change of a tenant.
+pub(super) fn undo_request(
+    mode: Mode,
+    tenant: &str,
+    body: &UndoRequest,
+) -> anyhow::Result<Request> {
+    mode.request(&format!("{}/undo", overrides_path(tenant)))
+        .json(Method::POST, body)
+}
+
+/// Returns the entries of a tenant's history that make or undo a named change, newest first.
+pub(super) async fn named_entries(
+    client: &ApiClient,
+    tenant: &str,
+    name: &str,
+) -> anyhow::Result<std::vec::IntoIter<HistoryEntry>> {
+    let request = Request::operator(&format!("{}/history", overrides_path(tenant)));
+    let HistoryResponse { mut entries, .. } = client.send(&request).await?.parse()?;
+    entries.retain(|it| it.name.as_deref() == Some(name));
+    Ok(entries.into_iter())
 }
 
 #[cfg(test)]

@@ -37,6 +37,12 @@ pub struct ChangeRequest {
     /// Settings in the layout of an entry of the runtime file; the key `plan` selects a plan. For
     /// `PATCH` this is a JSON merge patch, in which null removes a setting.
     pub settings: Map<String, Value>,
+    /// For `PATCH`, items to add to lists, in the same layout. The tenant keeps the other items, also inherited ones.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub add: Map<String, Value>,
+    /// For `PATCH`, items to remove from lists, in the same layout.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub remove: Map<String, Value>,
     /// The duration after which the change goes back, such as `24h`; from 1s to 366 days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_in: Option<String>,
@@ -47,6 +53,10 @@ pub struct ChangeRequest {
     /// change only once, so the request can be repeated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// Whether the request adds to the change that has this name already, so that an undo takes back both. Without it,
+    /// such a request counts as a repetition.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub extends: bool,
 }
 
 /// The body of `POST .../undo`.
@@ -96,6 +106,9 @@ pub struct ChangeResponse {
     pub version: u64,
     /// The difference in this layer.
     pub changes: Vec<SettingChange>,
+    /// For a dry run, the difference in the settings in force, which come from all layers. It has no secrets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub in_force: Vec<SettingChange>,
     /// The time at which the change goes back.
     pub expires_at: Option<String>,
     /// Sentences about parts of the change that have no effect, and about settings that may not do what was meant.
@@ -159,6 +172,9 @@ pub struct SeriesEstimate {
     /// The labels that kept getting new values during the trial. With any, `series_after` is only a lower bound.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub growing_labels: Vec<String>,
+    /// The labels that a metric had in the trial only with the present settings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_labels: Vec<String>,
     /// The metrics of which series end or start.
     pub metrics: Vec<MetricChange>,
     /// The trial of the new settings, if one was needed.

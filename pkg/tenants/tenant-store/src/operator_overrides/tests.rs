@@ -17,6 +17,7 @@ mod audit_log;
 mod backup;
 mod inherited_headers;
 mod lineage;
+mod list_edits;
 mod local_copies;
 mod named_changes;
 mod older_store;
