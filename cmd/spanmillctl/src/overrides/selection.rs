@@ -179,7 +179,18 @@ fn column_below(heading: &str, table: &str, listing: &Listing) -> Option<String>
     let column = headings.position(|it| it.eq_ignore_ascii_case("tenant") && !is_known(it))?;
     let mut rows = reader.records().collect::<Result<Vec<_>, _>>().ok()?;
     // A quotation mark that is not closed hides all later rows. As a plain list, the text gets an error instead.
+    let starts = rows
+        .iter()
+        .map(|row| usize::try_from(row.position()?.byte()).ok());
+    let starts: Vec<_> = starts.collect::<Option<_>>()?;
     rows.pop().filter(|row| row.as_slice() == LAST_ROW)?;
+    // The start of a later quoted cell can also seem to close it.
+    for (row, (start, end)) in rows.iter().zip(starts.iter().zip(starts.iter().skip(1))) {
+        let marks = table.get(*start..*end)?.matches('"').count();
+        if row.as_slice().contains(['\n', '\r']) && !marks.is_multiple_of(2) {
+            return None;
+        }
+    }
     // A row can start with a number such as #4711, so a comment needs a space.
     let rows = rows.iter().filter(|row| {
         let start = row
@@ -287,8 +298,11 @@ mod tests {
 
     #[test]
     fn quotation_mark_that_is_not_closed_hides_no_row() {
-        let text = "item,tenant\n5\" disk,a\n\"x,b\ny,c";
-        assert_eq!(tenant_column(text, &Listing::default()), None);
+        let column =
+            |rows: &str| tenant_column(&format!("item,tenant\n{rows}"), &Listing::default());
+        assert_eq!(column("5\" disk,a\n\"x,b\ny,c"), None);
+        assert_eq!(column("\"x,b\ny,c\n\"z\",a"), None);
+        assert_eq!(column("\"x\ny\",c\n5\" disk,a").unwrap(), "c\na");
     }
 
     #[test]
