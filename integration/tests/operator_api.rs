@@ -22,6 +22,7 @@ mod self_service;
 mod start_in_outage;
 mod store_faults;
 mod token_expiry;
+mod two_admins;
 mod usage;
 
 const OVERRIDES: &str = "/api/v1/tenants/acme/overrides";

@@ -9,6 +9,7 @@ use crate::options::{Output, TenantArgument};
 
 mod change;
 mod change_text;
+mod later_changes;
 mod merge_patch;
 mod report;
 mod rollout;

@@ -17,7 +17,7 @@ overrides: {'*': {plan: free}}";
 
 const DIMENSIONS: &str = "metrics_generator.processor.span_metrics.dimensions";
 
-async fn start() -> anyhow::Result<(Spanmill, NamedTempFile)> {
+pub(super) async fn start() -> anyhow::Result<(Spanmill, NamedTempFile)> {
     let (file, mut config) = (NamedTempFile::new()?, config());
     fs::write(&file, PLANS)?;
     config["overrides"]["per_tenant_override_config"] = json!(file.path());
@@ -76,7 +76,7 @@ async fn statuses(url: &str) -> anyhow::Result<Vec<Value>> {
     Ok(serde_json::from_value(list["tenants"].take())?)
 }
 
-async fn stored(url: &str, tenant: &str) -> anyhow::Result<Value> {
+pub(super) async fn stored(url: &str, tenant: &str) -> anyhow::Result<Value> {
     let request = client().get(format!("{url}/api/v1/tenants/{tenant}/overrides"));
     Ok(json_of(request).await?["settings"].take())
 }
@@ -97,7 +97,7 @@ async fn limits_are(url: &str, want: fn(usize) -> u64) -> anyhow::Result<()> {
     .await
 }
 
-async fn fails(url: &str, arguments: &str, part: &str) {
+pub(super) async fn fails(url: &str, arguments: &str, part: &str) {
     let error = control(url, arguments).await.unwrap_err().to_string();
     assert!(error.contains(part), "{arguments}: {error}");
 }
@@ -180,60 +180,11 @@ async fn file_is_applied_only_if_it_is_valid_and_removes_only_when_asked() -> an
 }
 
 /// Creates the tenants `t0`, `t1` and so on.
-async fn create(url: &str, tenants: usize) -> anyhow::Result<()> {
+pub(super) async fn create(url: &str, tenants: usize) -> anyhow::Result<()> {
     for index in 0..tenants {
         let request = client().post(format!("{url}/api/v1/tenants/t{index}/create"));
         let request = request.header("Content-Type", "application/json");
         text_of(request.body("{}")).await?;
-    }
-    Ok(())
-}
-
-#[tokio::test]
-async fn undo_stops_a_rollout_and_leaves_no_tenant_with_the_change() -> anyhow::Result<()> {
-    let (spanmill, _file) = start().await?;
-    let url = spanmill.admin("");
-    create(&url, 120).await?;
-    // Without a wait, the undo meets a wave that is being written.
-    for (name, watch) in [("slow", "10s"), ("fast", "0s")] {
-        let set = format!(
-            "overrides set metrics_generator.max_active_series=700 --name {name} --all-tenants --watch {watch} --yes"
-        );
-        let undo = async {
-            eventually("the first wave", || async {
-                ensure!(stored(&url, "t0").await? != json!({}));
-                Ok(())
-            })
-            .await?;
-            control(
-                &url,
-                &format!("overrides undo {name} --all-tenants --comment=typo"),
-            )
-            .await
-        };
-        let (rollout, undo) = tokio::join!(control(&url, &set), undo);
-        undo?;
-        match rollout {
-            Ok(text) => assert_eq!(
-                name, "fast",
-                "only that one can end before the undo: {text}"
-            ),
-            Err(error) => {
-                let error = error.to_string();
-                assert!(
-                    error.contains("Stopped: the change was undone for t")
-                        && error.contains("(typo)"),
-                    "{error}"
-                );
-            }
-        }
-        for index in 0..120 {
-            assert_eq!(
-                stored(&url, &format!("t{index}")).await?,
-                json!({}),
-                "{name}: t{index}"
-            );
-        }
     }
     Ok(())
 }

@@ -381,10 +381,16 @@ pub(super) async fn named_entries(
     tenant: &str,
     name: &str,
 ) -> anyhow::Result<std::vec::IntoIter<HistoryEntry>> {
-    let request = Request::operator(&format!("{}/history", overrides_path(tenant)));
-    let HistoryResponse { mut entries, .. } = client.send(&request).await?.parse()?;
+    let mut entries = history(client, tenant).await?;
     entries.retain(|it| it.name.as_deref() == Some(name));
     Ok(entries.into_iter())
+}
+
+/// Returns a tenant's history, newest first.
+pub(super) async fn history(client: &ApiClient, tenant: &str) -> anyhow::Result<Vec<HistoryEntry>> {
+    let request = Request::operator(&format!("{}/history", overrides_path(tenant)));
+    let HistoryResponse { entries, .. } = client.send(&request).await?.parse()?;
+    Ok(entries)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::options::Output;
 use crate::text_table::{printable, progress};
 
 /// The number of tenants between two lines of progress.
-const BATCH: usize = 50;
+pub(super) const BATCH: usize = 50;
 
 /// The number of tenants that a line names.
 const NAMED: usize = 10;
@@ -43,17 +43,27 @@ impl Report {
     ) {
         let mut sent = 0;
         for batch in tenants.chunks(BATCH) {
-            let send = async |tenant: &&String| client.send(&request(tenant)?).await?.parse();
-            for (tenant, result) in for_each(batch, send).await {
-                match result {
-                    Ok(response) => self.results.push(response),
-                    Err(error) => self.fail(tenant, &error),
-                }
-            }
+            self.send_batch(client, batch, &request).await;
             sent += batch.len();
             progress(&format!("  {sent} of {}", tenants.len()));
             if self.problems.len() > tolerated {
                 return;
+            }
+        }
+    }
+
+    /// Sends a request for each tenant, without a line of progress.
+    pub(super) async fn send_batch(
+        &mut self,
+        client: &ApiClient,
+        tenants: &[String],
+        request: impl Fn(&str) -> anyhow::Result<Request>,
+    ) {
+        let send = async |tenant: &&String| client.send(&request(tenant)?).await?.parse();
+        for (tenant, result) in for_each(tenants, send).await {
+            match result {
+                Ok(response) => self.results.push(response),
+                Err(error) => self.fail(tenant, &error),
             }
         }
     }

@@ -9,14 +9,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use api::overrides::{ChangeRequest, HistoryEntry, UndoRequest};
+use api::overrides::{ChangeRequest, UndoRequest};
 use reqwest::Method;
 
-use super::change::{Mode, named_entries, overrides_path, undo_request};
-use super::report::{Report, some_of};
+use super::change::{Mode, overrides_path, undo_request};
+use super::later_changes::{self, LaterChanges, author_of};
+use super::report::{BATCH, Report, some_of};
 use super::selection::{Listing, Selection};
 use super::symptoms::Symptoms;
-use crate::api_client::{ApiClient, Request, for_each};
+use crate::api_client::{ApiClient, Request};
 use crate::text_table::progress;
 
 /// The number of tenants in the first wave.
@@ -72,6 +73,8 @@ struct Rollout<'a> {
 struct Changed {
     /// The version from which it has the change.
     version: u64,
+    /// The version up to which other changes are older than this run. Those are corrections, and stop nothing.
+    accepted: u64,
     /// Its symptoms before the change.
     before: Symptoms,
 }
@@ -151,22 +154,36 @@ impl Rollout<'_> {
             "Reading the history of {} tenants",
             candidates.len()
         ));
-        let read = async |tenant: &String| {
-            let last = named_entries(client, tenant, self.name).await?.next();
-            anyhow::Ok(last.filter(|it| it.action != "undo"))
+        let last_change = |_: &str, mut history: Vec<_>| {
+            let own = history
+                .iter()
+                .position(|it| later_changes::has_name(it, self.name))?;
+            let later = LaterChanges::since(&history, self.name, history.get(own)?.version);
+            let entry = Some(history.swap_remove(own)).filter(|it| it.action != "undo")?;
+            Some((entry, later.replacement))
         };
-        for (tenant, entry) in for_each(candidates, read).await {
-            match entry {
-                Ok(Some(HistoryEntry {
-                    version, comment, ..
-                })) => {
-                    let before = Symptoms::in_comment(&comment);
-                    self.changed.insert(tenant, Changed { version, before });
+        let mut replaced = Vec::new();
+        for (tenant, found) in later_changes::read(client, candidates, last_change).await {
+            match found {
+                Ok(Some((entry, replacement))) => {
+                    replaced.extend(replacement.as_ref().map(|_| tenant.clone()));
+                    let changed = Changed {
+                        version: entry.version,
+                        accepted: replacement.map_or(entry.version, |it| it.version),
+                        before: Symptoms::in_comment(&entry.comment),
+                    };
+                    self.changed.insert(tenant, changed);
                 }
                 Ok(None) if selection.matches(&tenant, &self.listing) => self.pending.push(tenant),
                 Ok(None) => {}
                 Err(error) => self.report.fail(&tenant, &error),
             }
+        }
+        if !replaced.is_empty() {
+            self.report.summary.push(format!(
+                "These tenants got the change, and keep a later value: {}.",
+                some_of(&replaced)
+            ));
         }
         if let Some(tenant) = self.changed.keys().next() {
             // The server rejects this if the name stands for other settings.
@@ -230,78 +247,106 @@ impl Rollout<'_> {
                 self.changed.len(),
                 self.pending.len()
             ));
-            let symptoms = |id: &str| {
-                self.listing
-                    .tenants
-                    .get(id)
-                    .map(Symptoms::of)
-                    .unwrap_or_default()
-            };
-            let request = |tenant: &str| {
-                let comment = symptoms(tenant).add_to(&self.change.comment);
-                patch(
-                    Mode::Store,
-                    tenant,
-                    &ChangeRequest {
-                        comment,
-                        ..self.change.clone()
-                    },
-                )
-            };
-            let earlier = self.report.results.len();
-            self.report
-                .send(self.client, &wave, self.options.tolerate, request)
-                .await;
-            for result in self.report.results.iter().skip(earlier) {
-                let (version, before) = (result.version, symptoms(&result.tenant));
-                self.changed
-                    .insert(result.tenant.clone(), Changed { version, before });
-            }
-            if let Err(undone) = self.check_undo().await {
-                self.take_back(&wave).await;
+            let written = self.write(&wave).await;
+            if let Err(undone) = self.check_histories().await {
+                self.take_back(wave.get(..written).unwrap_or(&wave)).await;
                 return Err(undone.into());
             }
+            self.pending.splice(..0, wave.into_iter().skip(written));
             size = size.saturating_mul(GROWTH);
         }
     }
 
-    /// Fails if a tenant's history has an undo since its change. A history that cannot be read is a problem.
-    async fn check_undo(&mut self) -> Result<(), Undone> {
-        let read = async |(tenant, changed): &(&String, &Changed)| {
-            let mut entries = named_entries(self.client, tenant, self.name).await?;
-            anyhow::Ok(entries.find(|it| it.action == "undo" && it.version > changed.version))
-        };
-        let known = self
-            .changed
-            .iter()
-            .filter(|(id, _)| self.listing.tenants.contains_key(*id));
-        let (mut tenants, mut last) = (Vec::new(), None);
-        for ((tenant, _), undo) in for_each(known, read).await {
-            match undo {
-                Ok(None) => {}
-                Ok(undo) => {
-                    tenants.push(tenant);
-                    last = undo;
-                }
-                Err(error) => self.report.fail(tenant, &error),
+    /// Changes the tenants of a wave until there are too many problems or an undo begins. Returns the number tried.
+    async fn write(&mut self, wave: &[String]) -> usize {
+        let mut written = 0;
+        for batch in wave.chunks(BATCH) {
+            let symptoms = |id: &str| {
+                let status = self.listing.tenants.get(id);
+                status.map(Symptoms::of).unwrap_or_default()
+            };
+            let request = |tenant: &str| {
+                let change = ChangeRequest {
+                    comment: symptoms(tenant).add_to(&self.change.comment),
+                    ..self.change.clone()
+                };
+                patch(Mode::Store, tenant, &change)
+            };
+            let earlier = self.report.results.len();
+            self.report.send_batch(self.client, batch, request).await;
+            for result in self.report.results.iter().skip(earlier) {
+                let changed = Changed {
+                    version: result.version,
+                    accepted: result.version,
+                    before: symptoms(&result.tenant),
+                };
+                self.changed.insert(result.tenant.clone(), changed);
+            }
+            written += batch.len();
+            progress(&format!("  {written} of {}", wave.len()));
+            if self.check_tolerance().is_err() {
+                break;
+            }
+            // An undo visits tenants in the order of their ids, so one history shows that it has begun.
+            let first = self.read_later_changes(1).await;
+            if first
+                .iter()
+                .any(|(_, it)| it.as_ref().is_ok_and(|it| it.undo.is_some()))
+            {
+                break;
             }
         }
-        let Some(HistoryEntry {
-            time,
-            credential,
-            comment,
-            ..
-        }) = last
-        else {
-            return Ok(());
+        written
+    }
+
+    /// Reads what has happened to the first `count` changed tenants since their change.
+    async fn read_later_changes(
+        &self,
+        count: usize,
+    ) -> Vec<(String, anyhow::Result<LaterChanges>)> {
+        let is_known = |id: &&String| self.listing.tenants.contains_key(*id);
+        let tenants = self.changed.keys().filter(is_known).take(count).cloned();
+        let later = |tenant: &str, history: Vec<_>| {
+            let version = self.changed.get(tenant).map_or(0, |it| it.version);
+            LaterChanges::since(&history, self.name, version)
         };
-        let author = credential.map(|it| format!(" by {it}")).unwrap_or_default();
-        let reason = Some(comment).filter(|it| !it.is_empty());
-        let reason = reason.map(|it| format!(" ({it})")).unwrap_or_default();
-        Err(Undone(format!(
-            "{} at {time}{author}{reason}",
-            some_of(&tenants)
-        )))
+        later_changes::read(self.client, tenants, later).await
+    }
+
+    /// Fails if a tenant's change was undone. A replaced value and a history that cannot be read are problems.
+    async fn check_histories(&mut self) -> Result<(), Undone> {
+        let (mut tenants, mut last) = (Vec::new(), None);
+        for (tenant, later) in self.read_later_changes(usize::MAX).await {
+            let accepted = self.changed.get(&tenant).map_or(0, |it| it.accepted);
+            match later {
+                Ok(LaterChanges {
+                    undo: Some(undo), ..
+                }) => {
+                    tenants.push(tenant);
+                    last = Some(undo);
+                }
+                Ok(LaterChanges {
+                    replacement: Some(entry),
+                    ..
+                }) if entry.version > accepted => {
+                    let problem = format!(
+                        "got another value {}; if a scheduled \"apply\" did that, pause it during the rollout",
+                        author_of(&entry)
+                    );
+                    self.report.problems.insert(tenant, problem);
+                }
+                Ok(_) => {}
+                Err(error) => self.report.fail(&tenant, &error),
+            }
+        }
+        match last {
+            Some(undo) => Err(Undone(format!(
+                "{} {}",
+                some_of(&tenants),
+                author_of(&undo)
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Undoes a wave, because an undo at the same time may have passed its tenants before they got the change.
@@ -338,7 +383,7 @@ impl Rollout<'_> {
         if watch.is_zero() {
             return Ok(());
         }
-        self.check_undo().await?;
+        self.check_histories().await?;
         let silent = Vec::from_iter(self.listing.missing.iter().map(|it| &it.node));
         ensure!(
             silent.is_empty(),
