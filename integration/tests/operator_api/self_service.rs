@@ -292,3 +292,40 @@ async fn tenant_previews_and_changes_its_settings_without_seeing_the_operators()
     assert_eq!(history(&spanmill.api(HISTORY)).await?.len(), 4);
     spanmill.stop().await.map(drop)
 }
+
+#[tokio::test]
+async fn preview_of_a_tenant_hides_the_forwarders_of_the_operator() -> anyhow::Result<()> {
+    let endpoint = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let config = json!({
+        "multitenancy_enabled": true,
+        "distributor": {"forwarders": [{"name": "canary", "otlpgrpc": {
+            "endpoints": [endpoint.local_addr()?],
+            "tls": {"insecure": true},
+        }}]},
+        "overrides": {
+            "defaults": {"forwarders": ["canary"]},
+            "operator_api": {"enabled": true},
+            "user_configurable_overrides": {"enabled": true},
+        },
+        "authentication": {"credentials": [
+            {"name": "operators", "bearer_hash": hash_token(OPERATORS), "tenants": ["*"], "roles": ["read", "admin"]},
+            {"name": "acme/file", "bearer_hash": hash_token("acme"), "tenants": ["acme"], "roles": ["read", "admin"]},
+        ]},
+    });
+    let builder = Spanmill::builder().token(OPERATORS);
+    let spanmill = builder.config(&config.to_string()).start().await?;
+    let body =
+        "preview=&override=on&set={forwarders: [], metrics_generator.collection_interval: 1m}";
+    let page = text_of(form(&spanmill, "/own-settings", body).bearer_auth("acme")).await?;
+    assert!(
+        page.contains("Values in force") && !page.contains("canary"),
+        "{page}"
+    );
+    let request = client()
+        .patch(spanmill.api("/api/v1/tenants/acme/overrides?dry_run=true"))
+        .header("Content-Type", "application/json")
+        .body(json!({"settings": {"forwarders": []}}).to_string());
+    let preview = json_of(request.bearer_auth(OPERATORS)).await?;
+    assert_eq!(preview["in_force"][0]["before"], json!(["canary"]));
+    spanmill.stop().await.map(drop)
+}

@@ -144,8 +144,13 @@ impl OperatorOverrides {
         let mut config = self.overrides.for_tenant(tenant);
         if proposal.is_needed {
             let state = layer.state(&self.overrides, tenant)?;
-            response.in_force =
-                in_force::difference(&self.overrides, &state, tenant, &response.changes)?;
+            response.in_force = in_force::difference(
+                &self.overrides,
+                &state,
+                tenant,
+                response.layer,
+                &response.changes,
+            )?;
             config = Arc::clone(state.for_tenant(tenant));
         }
         Ok(DryRun {

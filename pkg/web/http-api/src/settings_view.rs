@@ -42,10 +42,7 @@ impl SettingsView {
         if !is_operator {
             settings.retain_mut(|setting| {
                 setting.place = None;
-                let is_hidden = OPERATORS_ONLY
-                    .iter()
-                    .any(|path| setting.path.starts_with(path));
-                !is_hidden || setting.layer == LayerName::Api
+                !is_for_operators(&setting.path) || setting.layer == LayerName::Api
             });
         }
         Ok(settings)
@@ -95,6 +92,11 @@ impl SettingsView {
             differing_nodes: ring.map_or_else(Vec::new, |ring| differing_nodes(&ring.members())),
         }
     }
+}
+
+/// Returns whether only operators may see the values that they have given a setting.
+pub(crate) fn is_for_operators(path: &str) -> bool {
+    OPERATORS_ONLY.iter().any(|start| path.starts_with(start))
 }
 
 fn effective_setting(setting: ExplainedSetting) -> EffectiveSetting {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::overrides::ChangedLayer;
 use model::TenantId;
 use serde_json::Value;
 use settings::{Problem, Problems};
@@ -12,6 +13,7 @@ use crate::layer_sources::OverridesSources;
 use crate::layer_stack::deciding_entry;
 use crate::operator_layer::{OperatorLayer, OperatorRules};
 use crate::snapshot::Snapshot;
+use crate::snapshot::explanation::ExplainedSetting;
 
 impl Overrides {
     /// Returns the state that a tenant would have with an operator's document.
@@ -65,6 +67,27 @@ impl Overrides {
         let mut state = self.with_stored_document(tenant, document);
         state.set_api_layer(tenant, None);
         state
+    }
+
+    /// Explains the settings of a candidate without its change of one stored layer. The other layers are those of
+    /// the candidate, so that a concurrent change of them does not look like a part of this one.
+    ///
+    /// # Errors
+    ///
+    /// As [`Snapshot::explain`].
+    pub fn explain_before(
+        &self,
+        candidate: &Snapshot,
+        tenant: &TenantId,
+        changed: ChangedLayer,
+    ) -> Result<Vec<ExplainedSetting>, Problems> {
+        let mut state = candidate.of_tenant(tenant);
+        let now = self.0.snapshot.load().layers.of_tenant(tenant);
+        match changed {
+            ChangedLayer::Operator => state.layers.by_operator = now.by_operator,
+            ChangedLayer::Api => state.layers.by_api = now.by_api,
+        }
+        state.explain(tenant)
     }
 
     /// Applies stored documents of operators. `None` removes a tenant's document. An invalid one

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::overrides::SettingChange;
+use api::overrides::{ChangedLayer, SettingChange};
 use model::TenantId;
 use overrides::{ExplainedSetting, Overrides, Snapshot, UserOverridesError};
 
@@ -11,9 +11,11 @@ pub(super) fn difference(
     overrides: &Overrides,
     next: &Snapshot,
     tenant: &TenantId,
+    layer: ChangedLayer,
     changes: &[SettingChange],
 ) -> Result<Vec<SettingChange>, UserOverridesError> {
-    let [now, next] = [overrides.explain(tenant), next.explain(tenant)].map(|settings| {
+    let now = overrides.explain_before(next, tenant, layer);
+    let [now, next] = [now, next.explain(tenant)].map(|settings| {
         // An empty map is no setting, but the place of some.
         let settings = settings.map_err(UserOverridesError::Invalid)?.into_iter();
         let settings = settings.filter(|it| !it.value.is_object());

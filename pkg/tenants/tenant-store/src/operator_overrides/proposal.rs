@@ -120,7 +120,7 @@ impl DryRun {
         let response = ChangeResponse {
             tenant: tenant.to_string(),
             layer: ChangedLayer::Api,
-            in_force: in_force::difference(overrides, &state, tenant, &changes)?,
+            in_force: in_force::difference(overrides, &state, tenant, ChangedLayer::Api, &changes)?,
             changes,
             warnings: warnings.iter().map(ToString::to_string).collect(),
             ..ChangeResponse::default()

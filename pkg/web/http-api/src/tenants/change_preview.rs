@@ -31,6 +31,7 @@ use super::processor_trial::{TRIAL, TRIAL_MARGIN, add_summary, finish};
 use crate::attention::limits::{LIMITS, Proposal};
 use crate::rejection::Rejection;
 use crate::request_origin::IsOperator;
+use crate::settings_view::is_for_operators;
 use crate::tenant_jobs::OPERATORS;
 
 /// Asks for a trial of other settings.
@@ -87,6 +88,9 @@ impl Tenants {
         IsOperator(is_operator): IsOperator,
     ) -> ChangeResponse {
         let (next, mut response) = (&*dry_run.config, dry_run.response);
+        response
+            .in_force
+            .retain(|it| is_operator || !is_for_operators(&it.path));
         let now = self.overrides.for_tenant(tenant);
         let mut missing = Vec::new();
         let request = ComparisonRequest {

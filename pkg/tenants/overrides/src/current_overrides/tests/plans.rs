@@ -1,5 +1,6 @@
 //! Plans, and the state that is shown after a mistake.
 
+use api::overrides::ChangedLayer;
 use serde_json::json;
 
 use super::*;
@@ -251,5 +252,20 @@ fn warning_about_a_value_below_the_plan_follows_the_plan() {
     for (limit, want) in [("10", ""), ("16", "- max_active_series"), ("15", "")] {
         harness.reload(&FILE.replace("10", limit));
         assert_eq!(harness.warned(Some("c")).concat(), want, "{limit}");
+    }
+}
+
+#[test]
+fn settings_before_a_change_lack_concurrent_changes_of_other_layers() {
+    let harness = Harness::new(CONFIG, FILE);
+    let limit = |limit: u64| json!({"metrics_generator": {"max_active_series": limit}});
+    let (overrides, id) = (&harness.reloader.overrides, tenant("c"));
+    harness.store("c", &limit(71));
+    let candidate = overrides.with_own_layer(&id, None);
+    harness.store("c", &limit(72));
+    for (changed, want) in [(ChangedLayer::Api, 71), (ChangedLayer::Operator, 72)] {
+        let mut before = overrides.explain_before(&candidate, &id, changed).unwrap();
+        before.retain(|it| it.path == "metrics_generator.max_active_series");
+        assert_eq!(before[0].value, want);
     }
 }
