@@ -1,8 +1,8 @@
 //! Adds items to a tenant's lists and removes some, by a read-modify-write of each whole list.
 
 use model::TenantId;
-use overrides::{Overrides, UserOverridesError};
-use serde_json::Value;
+use overrides::{Overrides, Processor, Processors, Snapshot, UserOverridesError};
+use serde_json::{Value, json};
 
 use crate::error::invalid;
 use crate::record::timed_settings::{Edit, TimedSettings};
@@ -10,51 +10,69 @@ use crate::record::timed_settings::{Edit, TimedSettings};
 /// The list whose items have secrets, which no stored record may get from a file.
 const DESTINATIONS: &str = "metrics_generator.remote_write";
 
-/// Returns the whole lists that result from `items`, each with whether they are added. `edits` has the rest of the
-/// request. A list that needs no change is left out, so that the tenant keeps inheriting it.
-pub(super) fn resolve(
-    overrides: &Overrides,
-    tenant: &TenantId,
-    settings: &TimedSettings,
-    edits: &[Edit],
-    items: [(Vec<Edit>, bool); 2],
-    warnings: &mut Vec<String>,
-) -> Result<Vec<Edit>, UserOverridesError> {
-    if items.iter().all(|(items, _)| items.is_empty()) {
-        return Ok(Vec::new());
+const PROCESSORS: [&str; 2] = ["metrics_generator", "processors"];
+
+/// The items that one request adds and removes.
+pub(super) struct ListEdits<'a> {
+    overrides: &'a Overrides,
+    tenant: &'a TenantId,
+    /// The stored settings with the rest of the request, which can select a plan or set a list.
+    settings: TimedSettings,
+    /// The items of each list, and whether they are added.
+    items: Vec<(Edit, bool)>,
+}
+
+impl<'a> ListEdits<'a> {
+    /// Collects `items`, each with whether they are added. `edits` has the rest of the request.
+    pub(super) fn new(
+        overrides: &'a Overrides,
+        tenant: &'a TenantId,
+        settings: &TimedSettings,
+        edits: &[Edit],
+        items: [(Vec<Edit>, bool); 2],
+    ) -> Self {
+        let mut settings = settings.clone();
+        settings.edit(edits.to_vec(), 0, None);
+        let items = items
+            .into_iter()
+            .flat_map(|(items, adds)| items.into_iter().map(move |it| (it, adds)));
+        Self {
+            overrides,
+            tenant,
+            settings,
+            items: items.collect(),
+        }
     }
-    // The request can also select a plan, or set the list.
-    let mut settings = settings.clone();
-    settings.edit(edits.to_vec(), 0, None);
-    let document = Value::from(settings.merged());
-    let stored = Edit::all_of(&document);
-    let state = overrides.without_own_settings(tenant, document);
-    let inherited = state.explain(tenant).map_err(UserOverridesError::Invalid)?;
-    let mut lists = Vec::<Edit>::new();
-    for (items, adds) in items {
-        for Edit { keys, value } in items {
+
+    /// Returns the whole lists that result. A list that needs no change is left out, so that the tenant keeps
+    /// inheriting it.
+    pub(super) fn resolve(
+        &self,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<Edit>, UserOverridesError> {
+        let mut lists = Vec::<Edit>::new();
+        for (Edit { keys, value }, adds) in &self.items {
             let path = keys.join(".");
-            let own = lists.iter().chain(&stored).find(|it| it.keys == keys);
-            let present = match (own, inherited.iter().find(|it| it.path == path)) {
-                (Some(own), _) => &own.value,
-                (None, Some(it)) => it.written.as_ref().unwrap_or(&it.value),
-                (None, None) => &Value::Null,
+            let earlier = lists.iter().find(|it| it.keys == *keys);
+            let (present, is_stored) = match earlier {
+                Some(list) => (list.value.clone(), true),
+                None => self.present(&self.settings, keys)?,
             };
-            let (Value::Array(present), Value::Array(items)) = (present, &value) else {
+            let (Value::Array(present), Value::Array(items)) = (&present, value) else {
                 return Err(invalid(
                     &path,
                     "has no list to change; check the path, or set the whole value",
                 ));
             };
-            if own.is_none() && path == DESTINATIONS && !present.is_empty() {
+            if !is_stored && path == DESTINATIONS && !present.is_empty() {
                 return Err(invalid(
                     &path,
                     "is inherited, and can have secrets; set the whole list",
                 ));
             }
-            let list = changed(present, items, adds);
+            let list = changed(present, items, *adds);
             if list == *present {
-                let has = if adds {
+                let has = if *adds {
                     "has these items already"
                 } else {
                     "has none of these items"
@@ -62,28 +80,89 @@ pub(super) fn resolve(
                 warnings.push(format!("{path} {has}."));
                 continue;
             }
-            lists.retain(|it| it.keys != keys);
+            lists.retain(|it| it.keys != *keys);
             lists.push(Edit {
-                keys,
+                keys: keys.clone(),
                 value: list.into(),
             });
         }
+        Ok(lists)
     }
-    Ok(lists)
-}
 
-/// Rejects the edit of a list that has a temporary value, whose items would outlast their expiry.
-pub(super) fn reject_temporary(
-    settings: &TimedSettings,
-    lists: &[Edit],
-) -> Result<(), UserOverridesError> {
-    let mut temporary = settings.temporary.iter().flat_map(|change| &change.edits);
-    match temporary.find(|edit| lists.iter().any(|list| list.overlaps(edit))) {
-        Some(edit) => Err(invalid(
-            &edit.keys.join("."),
-            "has a temporary value; wait for its expiry, or set the whole list",
-        )),
-        None => Ok(()),
+    /// Rejects the request if an expiry will change one of its lists. A copy would outlast the expiry, and a list that
+    /// fits now may not fit then.
+    pub(super) fn reject_temporary(&self) -> Result<(), UserOverridesError> {
+        for (list, _) in &self.items {
+            let mut temporary = self.settings.temporary.iter().flat_map(|it| &it.edits);
+            if let Some(edit) = temporary.find(|edit| list.overlaps(edit)) {
+                return Err(invalid(
+                    &edit.keys.join("."),
+                    "has a temporary value; wait for its expiry, or set the whole list",
+                ));
+            }
+            let (now, mut later) = (
+                self.present(&self.settings, &list.keys)?,
+                self.settings.clone(),
+            );
+            while let Some(expired) = later.pop_expired(i64::MAX) {
+                if self.present(&later, &list.keys)? != now {
+                    let paths = Vec::from_iter(expired.edits.iter().map(|it| it.keys.join(".")));
+                    let message = format!(
+                        "is inherited, and depends on the temporary change of {}; wait for its expiry, or set the whole list",
+                        paths.join(", ")
+                    );
+                    return Err(invalid(&list.keys.join("."), message));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a sentence if removed processors, or parts of them, are in force after the change.
+    pub(super) fn remaining_processors(&self, state: &Snapshot) -> Option<String> {
+        let [removed, added] = [false, true].map(|adds| {
+            let mut items = self.items.iter();
+            let list = items.find(|it| it.0.keys == PROCESSORS && it.1 == adds);
+            let list = list.and_then(|it| serde_json::from_value(it.0.value.clone()).ok());
+            list.unwrap_or_else(Processors::default)
+        });
+        let remaining = state.for_tenant(self.tenant).processors.within(removed);
+        let remaining = remaining.iter().filter(|it| !added.covers(*it));
+        let names = Vec::from_iter(remaining.map(Processor::name));
+        (!names.is_empty()).then(|| {
+            format!(
+                "The tenant keeps {}, through its own settings or another item of the list. To switch a processor off in any case, leave it out of metrics_generator.allowed_processors.",
+                names.join(" and ")
+            )
+        })
+    }
+
+    /// Returns the value that a setting has without the tenant's own settings, and whether `settings` has it.
+    fn present(
+        &self,
+        settings: &TimedSettings,
+        keys: &[String],
+    ) -> Result<(Value, bool), UserOverridesError> {
+        let mut stored = Edit::all_of(&settings.merged().into()).into_iter();
+        if let Some(edit) = stored.find(|it| it.keys == keys) {
+            return Ok((edit.value, true));
+        }
+        let mut settings = settings.clone();
+        if keys == PROCESSORS {
+            // A copy has to keep the processors that are not allowed at present.
+            let all = json!({"metrics_generator": {"allowed_processors": Processor::ALL}});
+            settings.edit(Edit::all_of(&all), 0, None);
+        }
+        let state = self
+            .overrides
+            .without_own_settings(self.tenant, settings.merged().into());
+        let inherited = state
+            .explain(self.tenant)
+            .map_err(UserOverridesError::Invalid)?;
+        let path = keys.join(".");
+        let found = inherited.into_iter().find(|it| it.path == path);
+        let value = found.map(|it| it.written.unwrap_or(it.value));
+        Ok((value.unwrap_or_default(), false))
     }
 }
 

@@ -19,7 +19,8 @@ use serde_json::{Map, Value};
 use settings::{Problem, duration};
 use tenant_config::TenantConfig;
 
-use super::{DryRun, OperatorChange, in_force, list_edits};
+use super::list_edits::ListEdits;
+use super::{DryRun, OperatorChange, in_force};
 use crate::attribution::Action;
 use crate::error::invalid;
 use crate::record::timed_settings::{Edit, TimedSettings};
@@ -146,6 +147,7 @@ impl Proposal {
         let name = change.name()?;
         let named = name.as_deref().and_then(|name| record.named(name));
         let mut has_new_label = name.is_some() && named.is_none();
+        let mut list_edits = None;
         let entry = match change {
             OperatorChange::Patch(request) | OperatorChange::Replace(request) => {
                 let is_replacement = matches!(change, OperatorChange::Replace(_));
@@ -162,9 +164,8 @@ impl Proposal {
                     (edits_of(&request.remove)?, false),
                     (edits_of(&request.add)?, true),
                 ];
-                let lists =
-                    list_edits::resolve(overrides, tenant, base, &edits, items, &mut warnings)?;
-                edits.extend(lists.iter().cloned());
+                let lists = ListEdits::new(overrides, tenant, base, &edits, items);
+                edits.extend(lists.resolve(&mut warnings)?);
                 warnings.extend(ineffective_edits(record, &edits));
                 if is_replacement {
                     edits.push(Edit::removal(Vec::new()));
@@ -176,7 +177,8 @@ impl Proposal {
                     check_repetition(earlier, edits, expires_ms)?;
                     return Ok(Self::unchanged(tenant, record, Vec::new()));
                 }
-                list_edits::reject_temporary(base, &lists)?;
+                lists.reject_temporary()?;
+                list_edits = Some(lists);
                 let mut settings = record.settings.clone();
                 settings.edit(edits, record.last_version.saturating_add(1), expires_ms);
                 Entry {
@@ -208,6 +210,7 @@ impl Proposal {
         let changes = difference(&current, &entry.settings);
         let state = validate(overrides, tenant, entry.clone(), current)?;
         warnings.extend(setting_warnings(overrides, tenant, entry.layer, &state));
+        warnings.extend(list_edits.and_then(|it| it.remaining_processors(&state)));
         warnings.extend(ineffective_plan(overrides, tenant, &entry, &changes));
         let response = ChangeResponse {
             tenant: tenant.to_string(),
