@@ -195,6 +195,8 @@ impl Proposal {
                     warnings.extend(record.is_trimmed().then(|| warning.to_owned()));
                     return Ok(Self::unchanged(tenant, record, warnings));
                 };
+                let warning = "The history lacks its oldest changes. If some of them had this name too, they are not undone; set their old values yourself.";
+                warnings.extend(undone.may_lack_parts.then(|| warning.to_owned()));
                 has_new_label = named.is_some();
                 (response.of_version, response.conflicts) =
                     (Some(undone.version), undone.conflicts);

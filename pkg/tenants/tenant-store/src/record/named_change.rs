@@ -25,6 +25,8 @@ pub(crate) struct Undone {
     pub(crate) settings: TimedSettings,
     /// The dotted paths of the settings that keep a later value.
     pub(crate) conflicts: Vec<String>,
+    /// Whether earlier parts may have left the history. An entry does not say whether it is the first part.
+    pub(crate) may_lack_parts: bool,
 }
 
 impl Record {
@@ -99,8 +101,13 @@ impl Record {
             states.push((false, settings.clone()));
             version = Some(change.version);
         }
+        let version = version?;
+        let follows_undo = entries
+            .iter()
+            .any(|it| it.version < version && it.label() == Some((UNDO, name)));
         Some(Undone {
-            version: version?,
+            version,
+            may_lack_parts: self.is_trimmed() && !follows_undo,
             settings,
             conflicts: conflicts.iter().map(|keys| keys.join(".")).collect(),
         })

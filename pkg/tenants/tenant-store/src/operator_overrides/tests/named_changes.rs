@@ -102,6 +102,26 @@ async fn undo_takes_back_a_change_with_its_extensions() {
     );
 }
 
+#[tokio::test]
+async fn undo_warns_if_the_first_part_may_have_left_the_history() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    let both = json!({"max_active_series": 100, "max_active_entities": 10});
+    process.set_named("b", series(50), None).await.unwrap();
+    assert_eq!(process.undo("b").await.warnings, [""; 0]);
+    process.set_named("a", both, None).await.unwrap();
+    for limit in 200..301 {
+        process.set(series(limit), None).await;
+    }
+    // The second time, the undo before the change shows where it begins.
+    for want in [true, false] {
+        process.set_named("a", series(100), None).await.unwrap();
+        let warnings = process.undo("a").await.warnings.concat();
+        assert_eq!(warnings.contains("lacks its oldest changes"), want);
+        assert_eq!(process.limits_at(0), (300, 10));
+    }
+}
+
 /// The model is a tenant that gets all changes except the named one.
 #[tokio::test]
 async fn forall_histories_an_undo_equals_leaving_the_change_out() {
