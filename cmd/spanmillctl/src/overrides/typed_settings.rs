@@ -1,29 +1,14 @@
 //! The reader of a tenant's settings that people write in YAML, in files and in arguments. It gives them the meaning
 //! that they would have in the runtime file.
 
-use anyhow::bail;
 use serde_json::Value;
 use settings::Node;
 
 /// Converts settings to JSON for the API, which loses how values were written.
 pub(super) fn to_json(mut settings: Node) -> anyhow::Result<Value> {
     app::fill_blank_blocks(&mut settings);
-    overrides::keep_text_as_written(&mut settings, &[]);
-    reject_grouped_digits(&settings)?;
+    overrides::user_document::prepare_typed(&mut settings, &[]).map_err(anyhow::Error::msg)?;
     Ok(settings.to_json())
-}
-
-/// Rejects a limit such as `20.000`, which would become 20.
-fn reject_grouped_digits(node: &Node) -> anyhow::Result<()> {
-    if let Some(whole) = node.written_number().and_then(|it| it.strip_suffix(".000")) {
-        bail!(
-            "{}: {whole}.000 is ambiguous; write {whole} or {whole}000",
-            node.place()
-        );
-    }
-    node.entries()
-        .iter()
-        .try_for_each(|it| reject_grouped_digits(it.value()))
 }
 
 #[cfg(test)]

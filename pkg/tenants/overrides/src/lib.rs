@@ -51,7 +51,6 @@ pub use snapshot::Snapshot;
 pub use snapshot::explanation::ExplainedSetting;
 pub use snapshot::setting_warnings::SettingWarning;
 // Rustdoc 1.95 panics if it inlines `TenantConfig::series_settings`.
-pub use tenant_config::layout::keep_text_as_written;
 #[doc(no_inline)]
 pub use tenant_config::{
     AllowedAddresses, Author, Compatibility, CostAttributionConfig, CounterLabel, CounterQuery,

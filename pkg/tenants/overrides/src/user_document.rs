@@ -10,6 +10,7 @@ use bytes::Bytes;
 use document_store::MAX_DOCUMENT_BYTES;
 use serde_json::{Map, Value};
 use settings::{Node, Place, Problem, Problems, Source};
+use tenant_config::layout::keep_text_as_written;
 use tenant_config::overrides_document::OverridesDocument;
 use tenant_config::remote_write::Author;
 
@@ -268,6 +269,37 @@ pub fn canonical(document: &Value) -> Node {
     let mut node = tree(document);
     rename_aliases(&mut node);
     node
+}
+
+/// Returns a document in which each number or boolean that stands for text is that text, for comparisons. Version 0.3.0
+/// stores the label `5` as a number.
+pub fn comparable(document: &Value) -> Value {
+    let mut node = canonical(document);
+    keep_text_as_written(&mut node, &[]);
+    node.to_json()
+}
+
+/// Prepares settings that a person has typed for JSON, which loses how values were written. `keys` is the path of `node`.
+///
+/// # Errors
+///
+/// If a number is ambiguous.
+pub fn prepare_typed(node: &mut Node, keys: &[&str]) -> Result<(), String> {
+    keep_text_as_written(node, keys);
+    reject_grouped_digits(node)
+}
+
+/// Rejects a limit such as `20.000`, which would become 20.
+fn reject_grouped_digits(node: &Node) -> Result<(), String> {
+    if let Some(whole) = node.written_number().and_then(|it| it.strip_suffix(".000")) {
+        return Err(format!(
+            "{}: {whole}.000 is ambiguous; write {whole} or {whole}000",
+            node.place()
+        ));
+    }
+    node.entries()
+        .iter()
+        .try_for_each(|it| reject_grouped_digits(it.value()))
 }
 
 /// Rejects settings that tenants may not change. Unknown keys are reported as such.

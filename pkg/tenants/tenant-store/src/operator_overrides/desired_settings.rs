@@ -1,7 +1,7 @@
 //! Reconciliation: computes the patch from a tenant's stored settings to those that a file declares.
 
 use api::overrides::OverridesResponse;
-use overrides::user_document::canonical;
+use overrides::user_document::comparable;
 use serde_json::{Map, Value};
 
 use crate::record::timed_settings::Edit;
@@ -20,8 +20,8 @@ pub struct Reconciliation {
 impl Reconciliation {
     /// Compares settings. Only with `prunes` does the patch remove those that are not declared.
     pub fn new(stored: &OverridesResponse, declared: &Value, prunes: bool) -> Self {
-        let present = Edit::all_of(&stored.settings.clone().into());
-        let declared = Edit::all_of(&canonical(declared).to_json());
+        let present = Edit::all_of(&comparable(&stored.settings.clone().into()));
+        let declared = Edit::all_of(&comparable(declared));
         let undeclared = present
             .iter()
             .filter(|old| !declared.iter().any(|new| new.overlaps(old)));
@@ -70,6 +70,41 @@ mod tests {
 
     use super::*;
     use crate::record::timed_settings::TimedSettings;
+
+    #[test]
+    fn stored_number_equals_its_text_only_where_the_setting_is_text() {
+        let label = |value: Value| json!({"registry": {"external_labels": {"a": value}}});
+        let dimension = |value: Value| json!({"processor": {"requests": {"dimensions": [value]}}});
+        let filter = |value: Value| json!({"processor": {"filter_policies": [{"exclude": {"attributes": [{"key": "a", "value": value}]}}]}});
+        for (name, old, new, is_same) in [
+            ("number", label(json!(5)), label(json!("5")), true),
+            ("boolean", label(json!(true)), label(json!("true")), true),
+            ("item", dimension(json!(5)), dimension(json!("5")), true),
+            (
+                "fraction",
+                dimension(json!(1.1)),
+                dimension(json!("1.1")),
+                true,
+            ),
+            (
+                "other spelling",
+                dimension(json!(1.1)),
+                dimension(json!("1.10")),
+                false,
+            ),
+            (
+                "typed value",
+                filter(json!(404)),
+                filter(json!("404")),
+                false,
+            ),
+        ] {
+            let mut stored = OverridesResponse::default();
+            stored.settings.insert("metrics_generator".to_owned(), old);
+            let found = Reconciliation::new(&stored, &json!({"metrics_generator": new}), true);
+            assert_eq!(found.patch.is_empty(), is_same, "{name}");
+        }
+    }
 
     #[test]
     fn forall_files_one_patch_reaches_the_declared_settings() {

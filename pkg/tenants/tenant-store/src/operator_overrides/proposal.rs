@@ -9,7 +9,7 @@ use document_store::MAX_DOCUMENT_BYTES;
 use model::TenantId;
 use overrides::key_paths::visit_leaves;
 use overrides::user_document::document_limits::check_lengths;
-use overrides::user_document::{canonical, check_size};
+use overrides::user_document::{canonical, check_size, comparable};
 use overrides::{
     ChangedSetting, LayerName, Overrides, SettingWarning, Snapshot, UserDocument,
     UserOverridesError,
@@ -255,8 +255,9 @@ fn check_repetition(
 ) -> Result<(), UserOverridesError> {
     let mut repeated = earlier.settings.clone();
     repeated.edit(edits, earlier.version, earlier.expires_ms);
-    let is_same = repeated.merged() == earlier.settings.merged()
-        && expires_ms.is_some() == earlier.expires_ms.is_some();
+    let [repeated, stored] =
+        [&repeated, &earlier.settings].map(|it| comparable(&it.merged().into()));
+    let is_same = repeated == stored && expires_ms.is_some() == earlier.expires_ms.is_some();
     is_same
         .then_some(())
         .ok_or(UserOverridesError::NameInUse(earlier.version))

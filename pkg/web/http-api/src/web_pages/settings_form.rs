@@ -241,7 +241,7 @@ pub(super) fn merge_patch(input: &Input, label: &str) -> Result<Map<String, Valu
     let mut typed =
         settings::read_str(label, input.set.as_str()).map_err(|problems| problems.summary())?;
     for (path, value) in typed.entries_mut() {
-        overrides::keep_text_as_written(value, &overrides::key_paths::keys(path));
+        overrides::user_document::prepare_typed(value, &overrides::key_paths::keys(path))?;
     }
     match typed.to_json() {
         Value::Null => {}
@@ -297,5 +297,36 @@ fn merge(block: &mut Map<String, Value>, more: Map<String, Value>) {
             (Value::Object(inner), Value::Object(more)) => merge(inner, more),
             (entry, value) => *entry = value,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn typed_values_keep_their_meaning_or_are_rejected() {
+        let patch = |text: &str| {
+            let input = Input {
+                set: text.to_owned(),
+                ..Input::default()
+            };
+            merge_patch(&input, "Settings").map(Value::from)
+        };
+        for text in [
+            "metrics_generator.max_active_series: 20.000",
+            "metrics_generator: {max_active_series: 20.000}",
+        ] {
+            let error = patch(text).unwrap_err();
+            assert!(error.ends_with("write 20 or 20000"), "{error}");
+        }
+        assert_eq!(
+            patch("metrics_generator.registry.external_labels.release: 20.000"),
+            Ok(
+                json!({"metrics_generator": {"registry": {"external_labels": {"release": "20.000"}}}})
+            )
+        );
     }
 }

@@ -60,6 +60,22 @@ async fn tenant_gets_a_named_change_once_until_it_is_undone() {
 }
 
 #[tokio::test]
+async fn change_with_a_number_as_a_label_is_repeated_with_its_text() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    let set = async |shard: Value| {
+        let labels = json!({"registry": {"external_labels": {"shard": shard}}});
+        process.set_named("a", labels, None).await
+    };
+    assert!(set(json!(5)).await.unwrap().stored);
+    assert!(!set(json!("5")).await.unwrap().stored);
+    assert!(matches!(
+        set(json!("05")).await,
+        Err(UserOverridesError::NameInUse(1))
+    ));
+}
+
+#[tokio::test]
 async fn changes_of_one_setting_are_undone_in_reverse_order() {
     let storage = tempfile::tempdir().unwrap();
     let process = Process::start(storage.path(), 0).await.unwrap();
