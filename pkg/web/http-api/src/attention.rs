@@ -8,6 +8,7 @@ pub(crate) mod harmful_rules;
 pub(crate) mod limits;
 pub(crate) mod node_rules;
 pub(crate) mod process_rules;
+pub(crate) mod setting_rules;
 mod summary;
 pub(crate) mod tenant_rules;
 

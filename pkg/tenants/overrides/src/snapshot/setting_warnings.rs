@@ -45,6 +45,8 @@ pub struct SettingWarning {
     pub place: Option<String>,
     /// The effect of the setting, and the right spelling.
     pub message: String,
+    /// The setting and its value, if that holds the tenant below its plan. One rollout can do so to many tenants.
+    pub below_plan: Option<String>,
 }
 
 /// The warnings of a snapshot.
@@ -299,7 +301,16 @@ impl<'a> Subject<'a> {
         let planned = Vec::from_iter(self.below(LayerName::Tenant).into_iter().map(|it| it.1));
         let check = |layer: NamedLayer<'_>, above: &[&Layer], remedy| {
             let found = likely_mistakes::below_plan(layer.1, &planned, above, plan, remedy);
-            Vec::from_iter(found.into_iter().map(|it| self.warning(layer, it)))
+            Vec::from_iter(found.into_iter().map(|problem| {
+                let value = layer
+                    .1
+                    .entry(&keys(&problem.path))
+                    .map(|it| it.value().to_json());
+                SettingWarning {
+                    below_plan: value.map(|value| format!("{}: {value}", problem.path)),
+                    ..self.warning(layer, problem)
+                }
+            }))
         };
         let mut found = check(
             operator,
@@ -308,7 +319,11 @@ impl<'a> Subject<'a> {
         );
         // If the file selects the plan, its author has seen both values.
         if let Some(&entry) = layer(LayerName::Tenant).filter(|_| operator.1.plan.is_some()) {
-            found.extend(check(entry, &[operator.1], "remove it here"));
+            found.extend(check(
+                entry,
+                &[operator.1],
+                "remove it from the runtime file",
+            ));
         }
         found
     }
@@ -411,6 +426,7 @@ impl<'a> Subject<'a> {
             path: Vec::from_iter(parts.filter(|part| !part.is_empty())).join("."),
             place: (name < LayerName::Operator).then(|| place.to_string()),
             message: problem.message,
+            below_plan: None,
         }
     }
 }

@@ -4,16 +4,15 @@
 
 use std::time::Duration;
 
-use api::attention::{AttentionItem, AttentionKind, AttentionResponse};
+use api::attention::{AttentionKind, AttentionResponse};
 use axum::Json;
 use axum::extract::{Query, State};
-use model::TenantId;
 use node::cluster::{ask_others, merge_responses};
 use node::rpc::{Audience, Call, NodeMethod};
 use serde::{Deserialize, Serialize};
 
 use super::{Scope, Tenants, kafka_status};
-use crate::attention::{Summary, node_rules};
+use crate::attention::{Summary, node_rules, setting_rules};
 use crate::rejection::Rejection;
 use crate::ring_status;
 
@@ -113,22 +112,10 @@ impl Tenants {
                 .iter()
                 .flat_map(kafka_status::attention_items),
         );
-        let of_setting = |kind, tenant: Option<&TenantId>, text: String| AttentionItem {
-            kind,
-            tenant: tenant.map(ToString::to_string),
-            subject: node.to_owned(),
-            text: format!("{text:.1000}"),
-            ..AttentionItem::default()
-        };
         let overrides = self.settings_view().overrides;
-        summary.extend(overrides.rejected(None).iter().map(|setting| {
-            let kind = AttentionKind::RejectedSetting;
-            of_setting(kind, setting.tenant.as_ref(), setting.to_string())
-        }));
-        summary.extend(overrides.warnings(None).iter().map(|warning| {
-            let kind = AttentionKind::SettingWarning;
-            of_setting(kind, warning.tenant.as_ref(), warning.to_string())
-        }));
+        let rejected = overrides.rejected(None);
+        summary.extend(rejected.iter().map(|it| setting_rules::rejected(node, it)));
+        summary.extend(setting_rules::warnings(node, &overrides.warnings(None)));
         summary.extend(node_rules::reverted_store(&self.reverted()));
         summary.extend(self.process.iter().flat_map(|process| process.items(node)));
         summary.select(query.kind, query.limit());

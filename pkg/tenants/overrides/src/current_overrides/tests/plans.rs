@@ -236,6 +236,10 @@ overrides:
             let rest = it
                 .message
                 .strip_prefix("holds the tenant below its plan ")?;
+            let setting = it.below_plan.as_ref().unwrap();
+            let (path, value) = setting.split_once(": ").unwrap();
+            let key = path.strip_prefix("metrics_generator.").unwrap();
+            assert_eq!(value, generator.get(key).unwrap_or(&json!(5)).to_string());
             rest.split(';').next()
         });
         assert_eq!(String::from_iter(found), want, "{name}");
