@@ -60,6 +60,22 @@ async fn tenant_gets_a_named_change_once_until_it_is_undone() {
 }
 
 #[tokio::test]
+async fn change_with_a_number_as_a_label_is_repeated_with_its_text() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    let set = async |shard: Value| {
+        let labels = json!({"registry": {"external_labels": {"shard": shard}}});
+        process.set_named("a", labels, None).await
+    };
+    assert!(set(json!(5)).await.unwrap().stored);
+    assert!(!set(json!("5")).await.unwrap().stored);
+    assert!(matches!(
+        set(json!("05")).await,
+        Err(UserOverridesError::NameInUse(1))
+    ));
+}
+
+#[tokio::test]
 async fn changes_of_one_setting_are_undone_in_reverse_order() {
     let storage = tempfile::tempdir().unwrap();
     let process = Process::start(storage.path(), 0).await.unwrap();
@@ -100,6 +116,26 @@ async fn undo_takes_back_a_change_with_its_extensions() {
         (undone.conflicts.len(), process.limits_at(0)),
         (0, (200, 0))
     );
+}
+
+#[tokio::test]
+async fn undo_warns_if_the_first_part_may_have_left_the_history() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    let both = json!({"max_active_series": 100, "max_active_entities": 10});
+    process.set_named("b", series(50), None).await.unwrap();
+    assert_eq!(process.undo("b").await.warnings, [""; 0]);
+    process.set_named("a", both, None).await.unwrap();
+    for limit in 200..301 {
+        process.set(series(limit), None).await;
+    }
+    // The second time, the undo before the change shows where it begins.
+    for want in [true, false] {
+        process.set_named("a", series(100), None).await.unwrap();
+        let warnings = process.undo("a").await.warnings.concat();
+        assert_eq!(warnings.contains("lacks its oldest changes"), want);
+        assert_eq!(process.limits_at(0), (300, 10));
+    }
 }
 
 /// The model is a tenant that gets all changes except the named one.
