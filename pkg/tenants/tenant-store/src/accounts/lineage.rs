@@ -5,7 +5,7 @@
 
 use super::{Account, AccountChange, StoredToken};
 
-/// Maximum number of a token's ancestors. It exceeds the size of an account, so only removed ones are dropped.
+/// Maximum number of a token's ancestors. None can be dropped to make room, because any of them may be the leaked one.
 const MAX_ANCESTORS: usize = 64;
 
 /// The number of hexadecimal digits in the id of a token.
@@ -23,6 +23,11 @@ impl AccountChange {
 }
 
 impl StoredToken {
+    /// Returns whether a token that it issues would have too many ancestors.
+    pub(crate) fn ends_chain(&self) -> bool {
+        self.ancestors.len() >= MAX_ANCESTORS
+    }
+
     /// Returns the id of the token that issued it. The credential of a token has the name `TENANT/ID`.
     fn parent_id(&self) -> Option<&str> {
         let (_, id) = self.issued_by.as_deref()?.split_once('/')?;
@@ -34,18 +39,12 @@ impl Account {
     /// Adds the ancestors to the tokens that only name their issuer: a new one, and all that version 0.3.0 has written.
     pub(crate) fn link_ancestors(&mut self) {
         let unlinked = std::mem::take(&mut self.tokens);
-        let present = Vec::from_iter(unlinked.iter().map(|it| it.id.clone()));
         for mut token in unlinked {
             if token.ancestors.is_empty()
                 && let Some(parent_id) = token.parent_id()
             {
                 let parent = self.tokens.iter().find(|it| it.id == parent_id);
                 let mut ancestors = parent.map(|it| it.ancestors.clone()).unwrap_or_default();
-                if ancestors.len() >= MAX_ANCESTORS
-                    && let Some(oldest) = ancestors.iter().position(|id| !present.contains(id))
-                {
-                    ancestors.remove(oldest);
-                }
                 ancestors.push(parent_id.to_owned());
                 token.ancestors = ancestors;
             }

@@ -53,6 +53,12 @@ pub(super) fn permitted(
                 let message = format!("You can have {MAX_TOKENS} tokens. Revoke one first.");
                 return Err(invalid("", message));
             }
+            let mut tokens = account.tokens.iter();
+            if tokens.any(|it| rights.token_id.as_ref() == Some(&it.id) && it.ends_chain()) {
+                let message = "Your token ends a long chain of tokens that have issued each other, so it can issue \
+                               none. Sign in with another credential, or ask your operator to rotate it.";
+                return Err(invalid("", message));
+            }
             if record.issued_by_tenant_after(now_ms - HOUR_MS) >= MAX_HOURLY_TOKENS {
                 return Err(UserOverridesError::TooManyNewTokens(MAX_HOURLY_TOKENS));
             }

@@ -100,31 +100,48 @@ async fn forall_trees_of_tokens_exactly_the_descendants_are_named_or_revoked() {
     }
 }
 
+/// Lets a leaked token begin a chain in which each token revokes its issuer. Returns the ids once it can grow no more.
+async fn longest_chain(process: &Process) -> Vec<String> {
+    let mut chain = vec![process.issue_with(None).await];
+    for hour in 2..80 {
+        process.limits_at(hour);
+        let last = chain.last().unwrap();
+        match process.change_with(Some(last), issue()).await {
+            Ok(response) => {
+                process.step(revoke(last)).await;
+                chain.push(response.issued.unwrap().id);
+            }
+            Err(error) => assert!(error.to_string().contains("long chain"), "{error}"),
+        }
+    }
+    chain
+}
+
 #[tokio::test]
-async fn long_chain_of_revoked_tokens_hides_no_descendant_and_stays_bounded() {
+async fn growing_chain_of_revoked_tokens_hides_no_descendant_and_stays_bounded() {
+    for leaked in [0, 1, 32, 63] {
+        let storage = tempfile::tempdir().unwrap();
+        let process = Process::start(storage.path(), 1).await.unwrap();
+        let chain = longest_chain(&process).await;
+        let (leaked, last) = (&chain[leaked], chain.last().unwrap());
+        let response = process.change_with(None, revoke_all(leaked)).await.unwrap();
+        assert_eq!(ids(&response.also_revoked), [last.clone()].into());
+        assert!(process.history().await[0].comment.contains(last));
+        let repeated = process.change_with(None, revoke_all(leaked)).await;
+        assert!(matches!(repeated, Err(UserOverridesError::UnknownToken)));
+        assert_eq!(chain.len(), 65);
+    }
+}
+
+#[tokio::test]
+async fn rotation_by_an_operator_begins_a_new_chain() {
     let storage = tempfile::tempdir().unwrap();
     let process = Process::start(storage.path(), 1).await.unwrap();
-    let leaked = process.issue_with(None).await;
-    let mut last = process.issue_with(Some(&leaked)).await;
-    for hour in 2..72 {
-        process.limits_at(hour);
-        let next = process.issue_with(Some(&last)).await;
-        process.step(revoke(&last)).await;
-        last = next;
-    }
-    let record: Value = serde_json::from_str(&process.export().await.content).unwrap();
-    let ancestors = record["account"]["tokens"][1]["ancestors"].as_array();
-    assert_eq!(ancestors.unwrap().len(), 64);
-    // The option still works after the plain revocation whose warning has named the token.
-    process.step(revoke(&leaked)).await;
-    let response = process
-        .change_with(None, revoke_all(&leaked))
-        .await
-        .unwrap();
-    assert_eq!(ids(&response.also_revoked), [last.clone()].into());
-    assert!(process.history().await[0].comment.contains(&last));
-    let repeated = process.change_with(None, revoke_all(&leaked)).await;
-    assert!(matches!(repeated, Err(UserOverridesError::UnknownToken)));
+    let chain = longest_chain(&process).await;
+    let rotation = from_value(json!({"id": chain.last()})).unwrap();
+    let new = process.step(AccountChange::Rotate(rotation)).await.unwrap();
+    let issued = process.change_with(Some(&new), issue()).await;
+    assert_eq!(issued.unwrap().tokens.len(), 2);
 }
 
 #[tokio::test]
