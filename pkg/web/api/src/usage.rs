@@ -103,7 +103,7 @@ pub struct TenantUsageResponse {
     pub month: String,
     /// Its usage in the month.
     pub usage: Usage,
-    /// The days with any usage, oldest first.
+    /// The days with any usage, and the suspended ones, oldest first.
     pub days: Vec<DayUsage>,
     /// Its plans in the month, oldest first.
     #[serde(default)]

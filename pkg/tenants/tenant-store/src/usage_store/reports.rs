@@ -140,8 +140,11 @@ impl UsageStore {
         self.0.store.check_shared().map_err(Arc::new)?;
         let stored = Box::pin(self.search(tenant, month)).await?;
         let first_day = since_ms / DAY_MS;
-        let daily = stored.daily(tenant.as_str()).split_off(&first_day);
+        let mut daily = stored.daily(tenant.as_str()).split_off(&first_day);
         let terms = self.terms(&stored, tenant.as_str(), first_day);
+        for suspended in terms.iter().filter(|it| it.is_suspended) {
+            daily.entry(suspended.day).or_default();
+        }
         let days = daily.iter().map(|(&day, &usage)| {
             let terms = terms.iter().find(|it| it.day == day);
             DayUsage {

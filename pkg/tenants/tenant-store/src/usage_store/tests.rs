@@ -429,6 +429,33 @@ async fn forall_suspensions_a_backup_has_the_last_state_of_each_day() {
 }
 
 #[tokio::test]
+async fn suspended_day_without_usage_has_a_row() {
+    let (root, clock) = (tempfile::tempdir().unwrap(), Clock::manual(0));
+    let (plan, state) = (Arc::new(Mutex::new(Some("pro"))), Arc::default());
+    let store = suspending_generator(root.path(), 0, &clock, &plan, Arc::clone(&state));
+    let tenant = TenantId::single();
+    store.offer(&tenant, 0, 1, ONE_SPAN);
+    for (day, is_suspended) in (0..).zip([false, true, false, true]) {
+        clock.set(day * DAY_MS * 1_000_000);
+        *state.lock() = is_suspended;
+        store.observe_customers();
+    }
+    store.write().await.unwrap();
+    let report = store.of_tenant(&tenant, Month::of_day(0), 0).await.unwrap();
+    let rows = report.days.iter();
+    let rows = rows.map(|it| (it.date.as_str(), it.usage.spans, it.is_suspended));
+    let want = [
+        ("1970-01-01", 1, false),
+        ("1970-01-02", 0, true),
+        ("1970-01-04", 0, true),
+    ];
+    assert_eq!(
+        (Vec::from_iter(rows), report.suspended_days),
+        (want.into(), 2)
+    );
+}
+
+#[tokio::test]
 async fn day_of_a_deletion_stays_suspended() {
     let (root, clock) = (tempfile::tempdir().unwrap(), Clock::manual(0));
     let (plan, state) = (
