@@ -76,10 +76,20 @@ enum Command {
         /// Check the file and show what would change, but change nothing
         #[arg(long)]
         dry_run: bool,
+        /// Confirm that no other customer has had the id, although it was allowed again after the backup
+        #[arg(long)]
+        same_customer: bool,
         /// Restore the tenant without its settings if this installation rejects them, instead of restoring nothing
         #[arg(long)]
         skip_invalid_settings: bool,
     },
+}
+
+/// The tenant that an import brings back.
+#[derive(Clone, Copy, Debug)]
+struct Restored<'a> {
+    tenant: &'a TenantId,
+    is_same_customer: bool,
 }
 
 /// Runs the command and returns the text to print.
@@ -96,8 +106,22 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<Strin
             file,
             id,
             dry_run,
+            same_customer,
             skip_invalid_settings,
-        } => import(file, Some(id), *dry_run, *skip_invalid_settings, client).await,
+        } => {
+            let restored = Restored {
+                tenant: id,
+                is_same_customer: *same_customer,
+            };
+            import(
+                file,
+                Some(restored),
+                *dry_run,
+                *skip_invalid_settings,
+                client,
+            )
+            .await
+        }
     }
 }
 
@@ -192,14 +216,14 @@ fn usage_months<'a>(names: impl IntoIterator<Item = &'a String>) -> BTreeSet<&'a
 /// Imports all parts, or those that bring back the tenant `restored`.
 async fn import(
     file: &Path,
-    restored: Option<&TenantId>,
+    restored: Option<Restored<'_>>,
     is_dry_run: bool,
     skips_invalid: bool,
     client: &ApiClient,
 ) -> anyhow::Result<String> {
     let mut parts = backup_file::decode(&settings::read_text(file)?)
         .with_context(|| file.display().to_string())?;
-    if let Some(tenant) = restored {
+    if let Some(Restored { tenant, .. }) = restored {
         let name = format!("{TENANT}{tenant}");
         parts.retain(|part| part.name == name || part.name.starts_with("usage/"));
         ensure!(
@@ -211,7 +235,14 @@ async fn import(
     }
     let send = async |verb: &str, dry_run: bool| {
         let mut query = vec![("dry_run", if dry_run { "true" } else { "false" })];
-        query.extend(restored.map(|tenant| ("restore_tenant", tenant.as_str())));
+        if let Some(restored) = restored {
+            query.push(("restore_tenant", restored.tenant.as_str()));
+            query.extend(
+                restored
+                    .is_same_customer
+                    .then_some(("same_customer", "true")),
+            );
+        }
         let request =
             |part: &BackupPart| Request::operator(&path(PART, &query)?).json(Method::POST, part);
         send_all::<_, ImportResponse>(client, verb, &parts, |part| &part.name, request).await
@@ -251,7 +282,7 @@ async fn import(
             let _ = writeln!(text, "warning: {}: {}", part.name, printable(warning));
         }
     }
-    if let Some(tenant) = restored {
+    if let Some(Restored { tenant, .. }) = restored {
         return Ok(text + &restore_summary(tenant, is_dry_run));
     }
     let changed = results.iter().filter(|it| it.is_changed).count();

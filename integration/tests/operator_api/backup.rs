@@ -324,6 +324,37 @@ async fn only_an_explicit_restore_revives_a_deleted_tenant() -> anyhow::Result<(
 }
 
 #[tokio::test]
+async fn failed_restore_says_that_the_tenant_is_allowed_and_how_to_go_on() -> anyhow::Result<()> {
+    let (store, directory, mut config) = (tempfile::tempdir()?, tempfile::tempdir()?, config());
+    config["overrides"]["user_configurable_overrides"]["client"] =
+        json!({"local": {"path": store.path()}});
+    let builder = Spanmill::builder().config(&config.to_string());
+    let spanmill = builder.start().await?;
+    let (url, otlp) = (spanmill.admin(""), spanmill.otlp_http());
+    let file = directory.path().join("backup").display().to_string();
+    control(&url, "tenant create acme").await?;
+    control(&url, "tenant suspend acme").await?;
+    control(&url, &format!("backup export {file}")).await?;
+    control(&url, "tenant delete acme --yes").await?;
+
+    // A directory in the place of the lock file fails only the writes of this record.
+    let key = model::TenantId::parse("acme")?.directory();
+    let lock = store.path().join(key).join("lock");
+    fs::remove_file(&lock)?;
+    fs::create_dir(&lock)?;
+    let restore = format!("backup restore-tenant {file} acme");
+    let error = control(&url, &restore).await.unwrap_err().to_string();
+    assert!(error.contains("the tenant is allowed now"), "{error}");
+    fs::remove_dir(&lock)?;
+
+    let error = control(&url, &restore).await.unwrap_err().to_string();
+    assert!(error.contains("add --same-customer"), "{error}");
+    control(&url, &format!("{restore} --same-customer")).await?;
+    expect(push(&otlp, "acme", OPERATORS), 403, "suspended").await?;
+    spanmill.stop().await.map(drop)
+}
+
+#[tokio::test]
 async fn stored_deletion_spares_an_account_that_is_newer() -> anyhow::Result<()> {
     let (store, mut config) = (tempfile::tempdir()?, config());
     config["overrides"]["user_configurable_overrides"]["client"] =

@@ -48,6 +48,8 @@ pub(crate) struct Loaded {
     pub(crate) own_version: String,
     /// Whether the tenant has own settings that are not deleted.
     pub(crate) has_own: bool,
+    /// Whether its write must not wait for the polls of other nodes, whatever its last change is.
+    pub(crate) is_urgent: bool,
 }
 
 impl RecordStore {
@@ -165,7 +167,7 @@ impl RecordStore {
         // A deletion revokes all tokens, and leaves no history that says so.
         let ends_account =
             loaded.record.account.is_none() && self.follower.layer.accounts.has(tenant);
-        let is_urgent = ends_account || loaded.record.is_urgent();
+        let is_urgent = ends_account || loaded.is_urgent || loaded.record.is_urgent();
         let bytes = encode(loaded.record).await?;
         let written = self
             .follower

@@ -41,6 +41,8 @@ struct ImportQuery {
     /// A tenant that was deleted by mistake. Its own part then allows it again, and restores it without tokens. Of a
     /// part with usage, only this tenant's is imported.
     restore_tenant: Option<String>,
+    /// Confirms that no other customer has had `restore_tenant`, although its id was allowed again after the backup.
+    same_customer: bool,
 }
 
 enum PartName {
@@ -160,18 +162,16 @@ async fn export(
 
 async fn import(
     State((api, deletion)): State<Components>,
-    Query(ImportQuery {
-        dry_run,
-        restore_tenant,
-    }): Query<ImportQuery>,
+    Query(query): Query<ImportQuery>,
     origin: RequestOrigin,
     Json(part): Json<BackupPart>,
 ) -> Result<Json<ImportResponse>, Rejection> {
     let (api, name) = (enabled(api)?, part.name.clone());
-    let restored = restore_tenant.as_deref().map(TenantId::parse).transpose()?;
+    let restored = query.restore_tenant.as_deref().map(TenantId::parse);
+    let (restored, dry_run) = (restored.transpose()?, query.dry_run);
     let response = match PartName::parse(&name)? {
         PartName::Tenant(tenant) if restored.as_ref() == Some(&tenant) => {
-            Box::pin(restore(&api, &deletion, &tenant, part, dry_run, &origin)).await?
+            Box::pin(restore(&api, &deletion, &tenant, part, &query, &origin)).await?
         }
         PartName::Tenant(_) if restored.is_some() => {
             return Err(Rejection::bad_request(
@@ -259,13 +259,18 @@ async fn restore(
     deletion: &TenantDeletionService,
     tenant: &TenantId,
     part: BackupPart,
-    is_dry_run: bool,
+    query: &ImportQuery,
     origin: &RequestOrigin,
 ) -> Result<ImportResponse, Rejection> {
+    let (is_dry_run, is_same_customer) = (query.dry_run, query.same_customer);
     let known = deletion.tombstone(tenant).await.map_err(unavailable)?;
     let author = origin.attribution("Restored from a backup, without tokens.")?;
     let (layer, id, restorer) = (api.layer.clone(), tenant.clone(), author.clone());
-    let work = Box::pin(async move { layer.plan_restore(&id, &part, known, &restorer).await });
+    let work = Box::pin(async move {
+        layer
+            .plan_restore(&id, &part, known, is_same_customer, &restorer)
+            .await
+    });
     let mut plan = api.scheduler.run(OPERATORS, CHANGE, work).await??;
     if is_dry_run || !plan.response.is_changed {
         return Ok(plan.response);
@@ -288,7 +293,15 @@ async fn restore(
             missing.node, missing.why
         ));
     }
-    api.layer.import(tenant, &plan, &author).await?;
+    if let Err(error) = api.layer.import(tenant, &plan, &author).await {
+        let mut rejection = Rejection::from(error);
+        rejection.why = format!(
+            "the tenant is allowed now, but may lack its settings and its suspension; repeat the restore with \
+             --same-customer (in the API, same_customer=true). The cause: {}",
+            rejection.why
+        );
+        return Err(rejection);
+    }
     Ok(plan.response)
 }
 

@@ -8,6 +8,7 @@ use api::overrides::ChangedLayer;
 use document_store::{PATCH_ATTEMPTS, PutError, StoreError, back_off};
 use model::TenantId;
 use overrides::{UserDocument, UserOverridesError};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::OperatorOverrides;
 use super::proposal::validate;
@@ -31,6 +32,8 @@ pub struct ImportPlan {
     record: Option<Record>,
     /// The operator's settings after the merge; `None` if they are invalid, so that the present ones stay.
     settings: Option<TimedSettings>,
+    /// Whether other nodes must not wait for a poll, because they already accept the tenant.
+    is_urgent: bool,
 }
 
 impl OperatorOverrides {
@@ -127,16 +130,18 @@ impl OperatorOverrides {
     }
 
     /// Plans the restore of a tenant that was deleted after its part was exported. The caller has to allow the tenant
-    /// again before [`Self::import`], and must be a job. Cancel-safe.
+    /// again before [`Self::import`], and must be a job. With `is_same_customer`, an operator confirms that nobody
+    /// else has had the id since the export. Cancel-safe.
     ///
     /// # Errors
     ///
-    /// If the part is invalid, the tenant was not deleted, its id is in use again, or the store fails.
+    /// If the part is invalid, the tenant was not deleted, its id may be another customer's, or the store fails.
     pub async fn plan_restore(
         &self,
         tenant: &TenantId,
         part: &BackupPart,
         known: Tombstone,
+        is_same_customer: bool,
         author: &Attribution,
     ) -> Result<ImportPlan, UserOverridesError> {
         let (mut backup, saved) = read_part(part)?;
@@ -149,29 +154,42 @@ impl OperatorOverrides {
             return Err(invalid("", why));
         }
         let loaded = self.records.load(tenant).await?;
-        let mut plan = ImportPlan::default();
+        let mut plan = ImportPlan {
+            is_urgent: true,
+            ..ImportPlan::default()
+        };
         let mut warn = |text: &str| plan.response.warnings.push(text.to_owned());
-        if loaded.record.changed_ms().is_some() {
-            // A new customer with this id shares no history with the backup.
-            if known.is_deleted() || backup.changed_ms().is_none() || !loaded.record.covers(&backup)
-            {
-                let why = "this id has an account or settings, which may be those of another customer; to replace them, delete the tenant again first";
-                return Err(invalid("", why));
-            }
-            warn("The tenant is restored already. Its later changes stay.");
-            return Ok(plan);
-        }
         // The backup cannot know which tokens were revoked before the deletion.
         let account = backup.account.get_or_insert_default();
         account.tokens.clear();
         account.usage_since_ms.get_or_insert(saved.allowed_ms);
-        if account.is_suspended {
+        let is_suspended = account.is_suspended;
+        // A repeated restore recognizes its entry, even if the backup has no history.
+        let id = xxh3_64_with_seed(part.content.as_bytes(), saved.allowed_ms);
+        let id = format!("{id:016x}");
+        if loaded.record.changed_ms().is_some() {
+            let is_restored =
+                loaded.record.entry(&id).is_some() || loaded.record.shares_history_with(&backup);
+            if known.is_deleted() || !is_restored || !loaded.record.covers(&backup) {
+                let why = "this id has an account or settings, which may be those of another customer; to replace them, delete the tenant again first";
+                return Err(invalid("", why));
+            }
+            warn("The tenant is restored already. Its later changes stay.");
+            // The earlier restore may have left out the tenant's own settings.
+            return self.plan_merge(tenant, &loaded, backup, plan);
+        }
+        // A customer that sends through a gateway, or with a credential from a file, needs no record.
+        if known.allowed_ms > saved.allowed_ms && !is_same_customer {
+            let why = "this id was allowed again after the backup, so another customer may have got it. If none has, as after an interrupted restore or your own \"tenant allow\", add --same-customer (in the API, same_customer=true)";
+            return Err(invalid("", why));
+        }
+        if is_suspended {
             warn("The tenant is suspended, as in the backup. To accept its requests, resume it.");
         }
         let now_ms = self.records.now_ms();
         backup.expire(now_ms);
         backup.push(Entry {
-            id: format!("{:016x}", rand::random::<u64>()),
+            id,
             time_ms: now_ms,
             action: Action::Create,
             author: author.clone(),
@@ -193,7 +211,7 @@ impl OperatorOverrides {
         if self.own.is_none() {
             if !backup.current(ChangedLayer::Api).permanent.is_empty() {
                 warn(
-                    "The tenant's own settings are left out. Set overrides.user_configurable_overrides.enabled, and import again.",
+                    "The tenant's own settings are left out. Set overrides.user_configurable_overrides.enabled, and repeat this command.",
                 );
             }
             backup.remove_own_settings();
@@ -283,7 +301,13 @@ impl OperatorOverrides {
                 Err(PutError::Changed) => continue,
                 Err(PutError::Store(error)) => return Err(error.into()),
             }
-            if record == loaded.record || self.commit(tenant, Loaded { record, ..loaded }).await? {
+            let is_unchanged = record == loaded.record;
+            let merged = Loaded {
+                record,
+                is_urgent: plan.is_urgent,
+                ..loaded
+            };
+            if is_unchanged || self.commit(tenant, merged).await? {
                 return Ok(());
             }
         }

@@ -46,6 +46,12 @@ impl Record {
         !self.covers(other) && !other.covers(self)
     }
 
+    /// Returns whether both records have the same change by an operator.
+    pub(crate) fn shares_history_with(&self, other: &Self) -> bool {
+        self.entries(Operator)
+            .any(|it| !it.id.is_empty() && other.entry(&it.id).is_some())
+    }
+
     /// Returns the record after an import. `author` is for the entry that combines diverged settings.
     pub(crate) fn merged_with(&self, backup: &Self, author: &Attribution) -> Self {
         let is_behind = self.history.is_empty() && !backup.history.is_empty()
@@ -129,10 +135,7 @@ impl Record {
         } else {
             (backup, self)
         };
-        if self
-            .entries(Operator)
-            .any(|it| !it.id.is_empty() && backup.entry(&it.id).is_some())
-        {
+        if self.shares_history_with(backup) {
             return newer.settings.clone();
         }
         let mut settings = older.settings.clone();

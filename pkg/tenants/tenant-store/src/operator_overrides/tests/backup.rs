@@ -407,9 +407,20 @@ async fn own_settings_without_a_history_replace_no_later_ones() {
 
 impl Process {
     async fn restore(&self, part: &BackupPart, known: Tombstone) -> Result<bool, String> {
+        self.restore_with(part, known, false).await
+    }
+
+    async fn restore_with(
+        &self,
+        part: &BackupPart,
+        known: Tombstone,
+        is_same_customer: bool,
+    ) -> Result<bool, String> {
         let (tenant, author) = (acme(), Attribution::default());
-        let plan = self.api.plan_restore(&tenant, part, known, &author).await;
-        let plan = plan.map_err(|error| error.to_string())?;
+        let plan = self
+            .api
+            .plan_restore(&tenant, part, known, is_same_customer, &author);
+        let plan = plan.await.map_err(|error| error.to_string())?;
         self.api.import(&tenant, &plan, &author).await.unwrap();
         Ok(plan.response.is_changed)
     }
@@ -517,4 +528,105 @@ async fn restore_needs_a_later_deletion_and_an_unused_id() {
         let error = target.restore(&part, known).await.unwrap_err();
         assert!(error.contains(want), "{name}: {error}");
     }
+}
+
+const DELETED: Tombstone = Tombstone {
+    deleted_ms: 5,
+    allowed_ms: 0,
+};
+
+const ALLOWED: Tombstone = Tombstone {
+    allowed_ms: 6,
+    ..DELETED
+};
+
+#[tokio::test]
+async fn restore_of_an_id_that_was_allowed_again_needs_a_confirmation() {
+    for deleted_ms in [5, 7] {
+        let (_root, processes) = two_installations().await;
+        let (source, target) = (&processes[0], &processes[1]);
+        source.set(series(100), None).await;
+        let part = source.export().await;
+        let known = Tombstone {
+            deleted_ms,
+            ..ALLOWED
+        };
+        let error = target.restore(&part, known).await.unwrap_err();
+        assert!(error.contains("--same-customer"), "{error}");
+        assert_eq!(target.restore_with(&part, known, true).await, Ok(true));
+        assert_eq!(target.limits_at(2).0, 100);
+    }
+}
+
+#[tokio::test]
+async fn record_of_another_customer_never_counts_as_restored() {
+    let (_root, processes) = two_installations().await;
+    let (source, successor) = (&processes[0], &processes[1]);
+    let empty = source.export().await;
+    source.set_own(20, Some(Attribution::default())).await;
+    let only_own = source.export().await;
+    source.set(series(100), None).await;
+    let full = source.export().await;
+    successor.limits_at(2);
+    // The second round trims the history.
+    for limits in [200..201, 201..303] {
+        for limit in limits {
+            successor.set(series(limit), None).await;
+        }
+        for part in [&empty, &only_own, &full] {
+            let result = successor.restore_with(part, ALLOWED, true).await;
+            assert!(result.unwrap_err().contains("delete the tenant again"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn restore_of_an_empty_record_can_be_repeated() {
+    let (_root, processes) = two_installations().await;
+    let (process, part) = (&processes[0], processes[0].export().await);
+    assert_eq!(process.restore(&part, DELETED).await, Ok(true));
+    assert_eq!(process.restore(&part, ALLOWED).await, Ok(false));
+    let of_next_customer = BackupPart {
+        deleted_ms: 1,
+        allowed_ms: 2,
+        ..part
+    };
+    let error = process.restore(&of_next_customer, ALLOWED).await;
+    assert!(error.unwrap_err().contains("delete the tenant again"));
+}
+
+#[tokio::test]
+async fn restore_is_announced_in_the_store() {
+    let (_root, processes) = two_installations().await;
+    let (source, target) = (&processes[0], &processes[1]);
+    source.suspend().await;
+    let part = source.export().await;
+    assert_eq!(target.restore(&part, DELETED).await, Ok(true));
+    let (notice, _) = target.api.records.notice.read().await.unwrap();
+    assert_eq!(notice.since(&ChangeNotice::default()).0, [acme()]);
+}
+
+#[tokio::test]
+async fn repeated_restore_adds_own_settings_that_were_left_out_and_nothing_else() {
+    let (_root, mut processes) = two_installations().await;
+    processes[0].step(issue()).await;
+    processes[0].set(series(100), None).await;
+    processes[0].set_own(20, Some(Attribution::default())).await;
+    let (part, target) = (processes[0].export().await, &mut processes[1]);
+    let interval = |it: &Process| it.overrides.for_tenant(&acme()).collection_interval;
+    let own = target.api.own.take();
+    assert_eq!(target.restore(&part, DELETED).await, Ok(true));
+    assert_ne!(interval(target), Duration::from_secs(20));
+    target.api.own = own;
+    target.limits_at(2);
+    target.set(series(200), None).await;
+    for want in [true, false] {
+        assert_eq!(target.restore(&part, ALLOWED).await, Ok(want));
+    }
+    assert_eq!(interval(target), Duration::from_secs(20));
+    assert_eq!(target.limits_at(3).0, 200);
+    assert_eq!(target.api.account(&acme()).await.unwrap().tokens, []);
+
+    target.set_own(30, Some(Attribution::default())).await;
+    assert_eq!(target.restore(&part, ALLOWED).await, Ok(false));
 }
