@@ -184,10 +184,12 @@ fn column_below(heading: &str, table: &str, listing: &Listing) -> Option<String>
         .map(|row| usize::try_from(row.position()?.byte()).ok());
     let starts: Vec<_> = starts.collect::<Option<_>>()?;
     rows.pop().filter(|row| row.as_slice() == LAST_ROW)?;
-    // The start of a later quoted cell can also seem to close it.
+    // Any later mark can seem to close it, so a cell with several lines must be quoted as a whole.
     for (row, (start, end)) in rows.iter().zip(starts.iter().zip(starts.iter().skip(1))) {
-        let marks = table.get(*start..*end)?.matches('"').count();
-        if row.as_slice().contains(['\n', '\r']) && !marks.is_multiple_of(2) {
+        let typed = table.get(*start..*end)?;
+        let is_quoted = |cell: &str| typed.contains(&format!("\"{}\"", cell.replace('"', "\"\"")));
+        let mut long = row.iter().filter(|cell| cell.contains(['\n', '\r']));
+        if !long.all(|cell| is_quoted(cell) || is_quoted(cell.trim_end_matches(' '))) {
             return None;
         }
     }
@@ -302,6 +304,9 @@ mod tests {
             |rows: &str| tenant_column(&format!("item,tenant\n{rows}"), &Listing::default());
         assert_eq!(column("5\" disk,a\n\"x,b\ny,c"), None);
         assert_eq!(column("\"x,b\ny,c\n\"z\",a"), None);
+        assert_eq!(column("\"x,b\n5\" disk,c"), None);
+        assert_eq!(column("\"x,b\ny,c\n\"z,a"), None);
+        assert_eq!(column("\"x\n\"\"y\"\"\" ,c").unwrap(), "c");
         assert_eq!(column("\"x\ny\",c\n5\" disk,a").unwrap(), "c\na");
     }
 
