@@ -6,6 +6,8 @@ use api::attention::{AttentionItem, AttentionKind};
 use model::TenantId;
 use overrides::{RejectedSetting, SettingWarning};
 
+use super::summary::Summary;
+
 /// Maximum number of tenants that one item names.
 const NAMED_TENANTS: usize = 5;
 
@@ -18,8 +20,8 @@ pub(crate) fn rejected(node: &str, setting: &RejectedSetting) -> AttentionItem {
     item(kind, node, setting.tenant.as_ref(), &setting.to_string())
 }
 
-/// Returns an item for each warning, but only one for all tenants that one value holds below one plan.
-pub(crate) fn warnings(node: &str, warnings: &[SettingWarning]) -> Vec<AttentionItem> {
+/// Adds an item for each warning, but only one for all tenants that one value holds below one plan.
+pub(crate) fn add_warnings(summary: &mut Summary, node: &str, warnings: &[SettingWarning]) {
     let kind = AttentionKind::SettingWarning;
     let single = |it: &SettingWarning| item(kind, node, it.tenant.as_ref(), &it.to_string());
     let (mut items, mut groups) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
@@ -38,6 +40,7 @@ pub(crate) fn warnings(node: &str, warnings: &[SettingWarning]) -> Vec<Attention
             single(only)
         } else {
             let tenants = group.iter().filter_map(|it| it.tenant.as_ref());
+            summary.add_tenants(kind, tenants.clone().map(ToString::to_string));
             let named = Vec::from_iter(tenants.take(NAMED_TENANTS).map(TenantId::as_str));
             let more = if group.len() > named.len() {
                 " and others"
@@ -53,7 +56,7 @@ pub(crate) fn warnings(node: &str, warnings: &[SettingWarning]) -> Vec<Attention
             ..found
         });
     }
-    items
+    summary.extend(items);
 }
 
 fn item(kind: AttentionKind, node: &str, tenant: Option<&TenantId>, text: &str) -> AttentionItem {
@@ -71,7 +74,6 @@ mod tests {
     use overrides::LayerName;
 
     use super::*;
-    use crate::attention::Summary;
 
     #[test]
     fn one_value_below_one_plan_is_one_item_after_the_other_warnings() {
@@ -94,10 +96,12 @@ mod tests {
         ]);
         let mut summary = Summary::default();
         for node in ["a", "b"] {
-            summary.extend(warnings(node, &all));
+            add_warnings(&mut summary, node, &all);
         }
         summary.select(None, 10);
-        let items = summary.into_groups().remove(0).items;
+        let group = summary.into_groups().remove(0);
+        assert_eq!(group.tenants, 1_004);
+        let items = group.items;
         assert_eq!(
             Vec::from_iter(items.iter().map(|it| (it.tenant.as_deref(), &*it.text))),
             [

@@ -33,6 +33,11 @@ impl Summary {
         }
     }
 
+    /// Counts tenants that share an item as affected.
+    pub(crate) fn add_tenants(&mut self, kind: AttentionKind, ids: impl Iterator<Item = String>) {
+        self.groups.entry(kind).or_default().tenants.extend(ids);
+    }
+
     pub(crate) fn add_findings(&mut self, tenant: String, rules: RuleFindings) {
         if rules != RuleFindings::default() {
             self.rules.entry(tenant).or_default().merge(rules);

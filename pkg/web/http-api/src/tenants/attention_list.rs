@@ -115,7 +115,7 @@ impl Tenants {
         let overrides = self.settings_view().overrides;
         let rejected = overrides.rejected(None);
         summary.extend(rejected.iter().map(|it| setting_rules::rejected(node, it)));
-        summary.extend(setting_rules::warnings(node, &overrides.warnings(None)));
+        setting_rules::add_warnings(&mut summary, node, &overrides.warnings(None));
         summary.extend(node_rules::reverted_store(&self.reverted()));
         summary.extend(self.process.iter().flat_map(|process| process.items(node)));
         summary.select(query.kind, query.limit());
