@@ -71,7 +71,7 @@ async fn under_load(
     .await
 }
 
-async fn statuses(url: &str) -> anyhow::Result<Vec<Value>> {
+pub(super) async fn statuses(url: &str) -> anyhow::Result<Vec<Value>> {
     let mut list = json_of(client().get(format!("{url}/api/v1/tenants?limit=1000"))).await?;
     Ok(serde_json::from_value(list["tenants"].take())?)
 }

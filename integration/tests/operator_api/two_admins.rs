@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
-use super::rollouts::{create, start, stored};
+use super::rollouts::{create, start, statuses, stored};
 use super::usage::control;
 use super::*;
 
@@ -109,8 +109,8 @@ async fn forward(
 
 async fn with_change(url: &str) -> anyhow::Result<usize> {
     let mut count = 0;
-    for index in 0..TENANTS {
-        let settings = stored(url, &format!("t{index}")).await?;
+    for status in statuses(url).await? {
+        let settings = stored(url, status["tenant"].as_str().unwrap()).await?;
         count += usize::from(settings["metrics_generator"]["max_active_series"] == 700);
     }
     Ok(count)
@@ -155,9 +155,10 @@ async fn undo_during_the_wait_starts_no_further_wave() -> anyhow::Result<()> {
 async fn undo_finds_tenants_that_a_rollout_has_changed_behind_it() -> anyhow::Result<()> {
     let (spanmill, _file) = start().await?;
     let (url, set) = (spanmill.admin(""), format!("{SET} --watch 0s"));
-    create(&url, TENANTS).await?;
-    let meeting = meet(&url, UNDO, (Method::POST, 60), None, &set).await?;
-    assert!(meeting.other?.contains("120, of which 120 are new"));
+    // The whole rollout must end before the held request times out.
+    create(&url, 20).await?;
+    let meeting = meet(&url, UNDO, (Method::POST, 10), None, &set).await?;
+    assert!(meeting.other?.contains("20, of which 20 are new"));
     meeting.interrupted?;
     assert_eq!(with_change(&url).await?, 0);
     Ok(())
@@ -178,7 +179,11 @@ async fn replaced_value_stops_a_rollout_and_is_named_when_it_continues() -> anyh
     );
     assert_eq!(with_change(&url).await?, 5 + 20 - 1);
     let continued = control(&url, &set).await?;
-    assert!(continued.contains("keep a later value: t1."), "{continued}");
+    assert!(
+        continued.contains("keep a later value: t1.")
+            && continued.contains("low: 119, of which 95"),
+        "{continued}"
+    );
     assert_eq!(with_change(&url).await?, TENANTS - 1);
     Ok(())
 }

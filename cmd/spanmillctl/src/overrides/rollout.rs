@@ -126,7 +126,7 @@ impl RolloutOptions {
         }
         report.summary.push(format!(
             "Tenants with the change {name}: {}, of which {} are new.",
-            rollout.changed.len(),
+            count_in_force(&rollout.changed),
             report.stored()
         ));
         if let Err(error) = result {
@@ -181,7 +181,7 @@ impl Rollout<'_> {
         }
         if !replaced.is_empty() {
             self.report.summary.push(format!(
-                "These tenants got the change, and keep a later value: {}.",
+                "These tenants got the change, and keep a later value: {}. To change them again, use another --name.",
                 some_of(&replaced)
             ));
         }
@@ -231,7 +231,7 @@ impl Rollout<'_> {
                 .is_none_or(|it| it.series.active == 0)
         };
         self.pending.sort_by_key(is_idle);
-        let mut size = FIRST_WAVE.max(self.changed.len());
+        let mut size = FIRST_WAVE.max(count_in_force(&self.changed));
         loop {
             self.check_health().await?;
             // A tenant may have been deleted, or have got another plan.
@@ -416,6 +416,12 @@ impl Rollout<'_> {
         );
         Ok(())
     }
+}
+
+/// Counts the tenants that had no later value at the start of this run.
+fn count_in_force(changed: &BTreeMap<String, Changed>) -> usize {
+    let in_force = changed.values().filter(|it| it.accepted == it.version);
+    in_force.count()
 }
 
 fn patch(mode: Mode, tenant: &str, change: &ChangeRequest) -> anyhow::Result<Request> {
