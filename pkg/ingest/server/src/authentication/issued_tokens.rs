@@ -51,7 +51,7 @@ pub struct KnownToken {
 #[derive(Debug)]
 pub(super) struct TokenUse {
     tenant: TenantId,
-    /// The first request adds the tenant to these.
+    /// The shared set to which the token's first request adds its tenant.
     senders: Senders,
     /// The time of the last one, in seconds since the Unix epoch; 0 for none.
     last_seconds: AtomicI64,

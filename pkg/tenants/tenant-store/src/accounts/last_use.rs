@@ -42,9 +42,9 @@ pub(crate) type LastUses = BTreeMap<u64, i64>;
 /// A choice among the tokens that a process knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenScope {
-    /// Those that had a request. They decide whether a write is due.
+    /// The tokens that had a request. The periodic check for unsaved use reads only these.
     Used,
-    /// All. Only a write needs them, to remove former tokens.
+    /// All tokens. A write reads them to remove former tokens from the stored object.
     All,
 }
 

@@ -130,8 +130,8 @@ impl OperatorOverrides {
     }
 
     /// Plans the restore of a tenant that was deleted after its part was exported. The caller has to allow the tenant
-    /// again before [`Self::import`], and must be a job. With `is_same_customer`, an operator confirms that nobody
-    /// else has had the id since the export. Cancel-safe.
+    /// again before [`Self::import`], and must be a job. `is_same_customer` is the operator's confirmation that no
+    /// other customer has had the id since the export. Cancel-safe.
     ///
     /// # Errors
     ///

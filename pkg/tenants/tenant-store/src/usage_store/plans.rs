@@ -20,7 +20,7 @@ const LOG_TARGET: &str = "spanmill_overrides::usage_store::plans";
 /// The end of the name of a month's object. With the month in front, all versions remove it together with the usage.
 pub(super) const SUFFIX: &str = "-plans";
 
-/// The same for the object with the observations of suspended tenants.
+/// The end of the name of the object that records a month's suspensions.
 const SUSPENSIONS_SUFFIX: &str = "-suspensions";
 
 /// The time for which the plan before a deletion outranks later ones, in milliseconds. A generator can see that the
