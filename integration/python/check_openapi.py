@@ -38,14 +38,14 @@ def validate(value, schema):
 def call(name, status=200, body=None, arguments=None):
     """Builds a request from the description alone, as a generated client does."""
     method, path, operation = OPERATIONS[name]
-    given = {"tenant": "acme", **(arguments or {})}
+    given = {"tenant": "acme", "plan": "basic", **(arguments or {})}
     places = {"path": {}, "query": {}, "header": {}}
     for parameter in operation["parameters"]:
         value = given.pop(parameter["name"], None)
         if value is not None:
             validate(value, parameter["schema"])
             places[parameter["in"]][parameter["name"]] = "true" if value is True else value
-    assert set(given) <= {"tenant"}, f"{name} does not describe {given}"
+    assert set(given) <= {"tenant", "plan"}, f"{name} does not describe {given}"
     if body is not None:
         validate(body, operation["requestBody"]["content"]["application/json"]["schema"])
     url = URL + path.format(**places["path"])
@@ -77,6 +77,18 @@ def check_changes():
     call("changeOverrides", 200, {**change, "name": "sale"})
     call("changeOverrides", 409, {"settings": dimension, "name": "sale"})
     assert call("undoChange", 200, {"name": "sale"})["of_version"]
+
+
+def check_plans():
+    change = {"settings": {"metrics_generator": {"max_active_series": 900}}}
+    call("changePlan", 404, change)
+    call("createPlan", 200, {"settings": {}})
+    call("createPlan", 409, {"settings": {}})
+    call("replacePlan", 200, change, {"If-Match": "1"})
+    call("rollBackPlan", 200, {})
+    assert call("changePlan", 200, change, {"dry_run": True})["plan"]["in_api"]
+    call("deletePlan", 200, {"name": "tidy"})
+    assert call("undoPlanChange", 200, {"name": "tidy"})["stored"]
 
 
 def check_reads():
@@ -132,6 +144,7 @@ def check_deletion():
 while not call("getServiceMap")["edges"]:
     time.sleep(0.2)
 check_changes()
+check_plans()
 check_reads()
 check_account()
 check_backup()

@@ -17,6 +17,7 @@ mod accounts;
 mod backup;
 mod cluster;
 mod people;
+mod plans;
 mod rollouts;
 mod self_service;
 mod start_in_outage;

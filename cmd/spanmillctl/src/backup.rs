@@ -24,6 +24,9 @@ const PART: &str = "/api/v1/backup/part";
 /// The start of the name of a tenant's part. Deleted tenants have one, too.
 const TENANT: &str = "tenant/";
 
+/// The start of the name of a plan's part. Deleted plans have one, too.
+const PLAN: &str = "plan/";
+
 /// Added to the usual timeout, because a listing or a deletion can take a minute.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -33,7 +36,7 @@ const HEADER_BYTES: u64 = 64;
 /// The number of parts between two lines of progress.
 const BATCH: usize = 100;
 
-/// Exports and imports accounts, hashes of tokens, settings, history, deletions and usage
+/// Exports and imports accounts, hashes of tokens, plans, settings, history, deletions and usage
 ///
 /// Needs the admin listener, and the setting overrides.operator_api.enabled.
 #[derive(Clone, Debug, clap::Args)]
@@ -148,8 +151,12 @@ async fn export(file: &Path, is_forced: bool, client: &ApiClient) -> anyhow::Res
         .write(backup_file::encode(parts).as_bytes())
         .with_context(|| format!("cannot write {}", file.display()))?;
     let tenants = names.iter().filter(|it| it.starts_with(TENANT)).count();
+    let plans = match names.iter().filter(|it| it.starts_with(PLAN)).count() {
+        0 => String::new(),
+        count => format!("{count} plans, "),
+    };
     Ok(format!(
-        "{}: {tenants} tenants, and all stored usage\n",
+        "{}: {plans}{tenants} tenants, and all stored usage\n",
         file.display()
     ))
 }
@@ -180,15 +187,17 @@ fn check_nothing_is_lost(file: &Path, names: &[String]) -> anyhow::Result<()> {
         )
     })?;
     let names = BTreeSet::from_iter(names);
-    let missing = earlier.iter().filter(|part| !names.contains(&part.name));
-    let missing = Vec::from_iter(missing.filter_map(|part| part.name.strip_prefix(TENANT)));
-    ensure!(
-        missing.is_empty(),
-        "{} is kept, because it has tenants that this installation neither has nor has deleted: {}. \
+    for (prefix, kind) in [(TENANT, "tenants"), (PLAN, "plans")] {
+        let missing = earlier.iter().filter(|part| !names.contains(&part.name));
+        let missing = Vec::from_iter(missing.filter_map(|part| part.name.strip_prefix(prefix)));
+        ensure!(
+            missing.is_empty(),
+            "{} is kept, because it has {kind} that this installation neither has nor has deleted: {}. \
          Import it first, name another file, or add --force",
-        file.display(),
-        printable(&some_of(&missing))
-    );
+            file.display(),
+            printable(&some_of(&missing))
+        );
+    }
     // Tenants from files have no parts. Only the latest months are compared, because the oldest ones expire.
     let present = usage_months(names);
     for month in usage_months(earlier.iter().map(|part| &part.name))
@@ -233,7 +242,9 @@ async fn import(
             file.display()
         );
     }
-    let send = async |verb: &str, dry_run: bool| {
+    parts.sort_by_key(|part| !part.name.starts_with(PLAN));
+    let (plans, others) = parts.split_at(parts.partition_point(|part| part.name.starts_with(PLAN)));
+    let send = async |verb: &str, parts: &[BackupPart], dry_run: bool| {
         let mut query = vec![("dry_run", if dry_run { "true" } else { "false" })];
         if let Some(restored) = restored {
             query.push(("restore_tenant", restored.tenant.as_str()));
@@ -245,25 +256,37 @@ async fn import(
         }
         let request =
             |part: &BackupPart| Request::operator(&path(PART, &query)?).json(Method::POST, part);
-        send_all::<_, ImportResponse>(client, verb, &parts, |part| &part.name, request).await
+        send_all::<_, ImportResponse>(client, verb, parts, |part| &part.name, request).await
     };
-    let mut results = send("Checked", true).await.context("nothing is imported")?;
-    if !skips_invalid {
-        for (part, result) in parts.iter().zip(&results) {
+    let reject_invalid = |parts: &[BackupPart], results: &[ImportResponse], outcome: &str| {
+        if skips_invalid {
+            return Ok(());
+        }
+        for (part, result) in parts.iter().zip(results) {
             for reason in &result.invalid_settings {
                 progress(&format!("{}: {reason}", part.name));
             }
         }
         ensure!(
             results.iter().all(|it| it.invalid_settings.is_empty()),
-            "nothing is imported, because this installation rejects the settings above; give it the plans and secrets \
+            "{outcome}, because this installation rejects the settings above; give it the plans and secrets \
              of the old one, or add --skip-invalid-settings"
         );
-    }
+        Ok(())
+    };
+    let mut results = send("Checked", &parts, true)
+        .await
+        .context("nothing is imported")?;
+    let needs_plans = excuse_coming_plans(plans, &mut results);
+    reject_invalid(&parts, &results, "nothing is imported")?;
     if !is_dry_run {
-        results = send("Imported", false)
-            .await
-            .context("the import is incomplete; run it again")?;
+        let incomplete = "the import is incomplete; run it again";
+        results = send("Imported", plans, false).await.context(incomplete)?;
+        if needs_plans {
+            let checked = send("Checked", others, true).await.context(incomplete)?;
+            reject_invalid(others, &checked, "only the plans are imported")?;
+        }
+        results.extend(send("Imported", others, false).await.context(incomplete)?);
     }
     let mut text = String::new();
     for (part, result) in parts.iter().zip(&results) {
@@ -295,6 +318,30 @@ async fn import(
         "{text}{verb} {changed} of {} parts.\n",
         parts.len()
     ))
+}
+
+/// Removes from the results of a dry run the problems that the import of `plans` will end. Returns whether there were any.
+fn excuse_coming_plans(plans: &[BackupPart], results: &mut [ImportResponse]) -> bool {
+    let changed = plans
+        .iter()
+        .zip(&*results)
+        .filter(|(_, it)| it.is_changed && it.invalid_settings.is_empty());
+    let coming = BTreeSet::from_iter(changed.filter_map(|(part, _)| part.name.strip_prefix(PLAN)));
+    let mut has_any = false;
+    for result in results
+        .iter_mut()
+        .filter(|it| !it.missing_plans.is_empty() && !it.invalid_settings.is_empty())
+    {
+        if result
+            .missing_plans
+            .iter()
+            .all(|it| coming.contains(it.as_str()))
+        {
+            result.invalid_settings.remove(0);
+            has_any = true;
+        }
+    }
+    has_any
 }
 
 fn restore_summary(tenant: &TenantId, is_dry_run: bool) -> String {

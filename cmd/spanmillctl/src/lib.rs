@@ -68,6 +68,8 @@ enum Command {
     Missing(missing::Args),
     Overrides(Box<overrides::Args>),
     #[command(arg = options::hidden_tenant())]
+    Plans(overrides::plans::Args),
+    #[command(arg = options::hidden_tenant())]
     PrepareDownscale(generator_commands::PrepareDownscale),
     Query(query::Args),
     #[command(arg = options::hidden_tenant())]
@@ -113,6 +115,7 @@ impl Args {
             Command::Backup(_)
             | Command::Compare(_)
             | Command::LogLevel(_)
+            | Command::Plans(_)
             | Command::PrepareDownscale(_)
             | Command::ReadOnly(_)
             | Command::Spool(_) => {
@@ -168,6 +171,7 @@ fn run(args: Args) -> anyhow::Result<(String, ExitCode)> {
         Command::LogLevel(args) => block_on(log_level::run(&args, &client()?)),
         Command::Missing(args) => block_on(missing::run(&args, &client()?)),
         Command::Overrides(args) => return block_on(overrides::run(&args, &client()?)),
+        Command::Plans(args) => block_on(overrides::plans::run(&args, &client()?)),
         Command::PrepareDownscale(args) => block_on(args.run(&client()?)),
         Command::Query(args) => block_on(query::run(&args, &client()?)),
         Command::ReadOnly(args) => block_on(args.run(&client()?)),

@@ -11,6 +11,7 @@ mod change;
 mod change_text;
 mod later_changes;
 mod merge_patch;
+pub(crate) mod plans;
 mod report;
 mod rollout;
 mod selection;
@@ -59,7 +60,7 @@ enum Command {
     Undo(change::Undo),
     /// Shows what `apply` would change. Exits with 0 if nothing, with 1 otherwise, and with 2 after an error
     Diff(tenants_file::Args),
-    /// Creates the tenants of a file, and gives them its plans and settings
+    /// Creates the plans and tenants of a file, and gives them its settings
     Apply(tenants_file::Args),
 }
 

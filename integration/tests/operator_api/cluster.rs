@@ -12,7 +12,7 @@ use super::accounts::expect;
 use super::*;
 
 /// Starts two generators and a distributor.
-async fn start(network: &mut Network, store: &Path) -> anyhow::Result<[Node; 3]> {
+pub(super) async fn start(network: &mut Network, store: &Path) -> anyhow::Result<[Node; 3]> {
     let [first, second, third] = network.add_hosts(["g1", "g2", "d1"])?;
     let config = json!({
         "multitenancy_enabled": true,

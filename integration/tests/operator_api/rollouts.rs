@@ -31,7 +31,7 @@ pub(super) async fn start() -> anyhow::Result<(Spanmill, NamedTempFile)> {
 }
 
 /// Runs `steps` while the tenants `t0`, `t1` and so on send spans, and checks that all spans arrive.
-async fn under_load(
+pub(super) async fn under_load(
     spanmill: &Spanmill,
     tenants: usize,
     steps: impl Future<Output = anyhow::Result<()>>,
@@ -82,7 +82,7 @@ pub(super) async fn stored(url: &str, tenant: &str) -> anyhow::Result<Value> {
 }
 
 /// Waits until each tenant has the limit on series for its number.
-async fn limits_are(url: &str, want: fn(usize) -> u64) -> anyhow::Result<()> {
+pub(super) async fn limits_are(url: &str, want: fn(usize) -> u64) -> anyhow::Result<()> {
     eventually("the limits to be in force", || async {
         for status in statuses(url).await? {
             let index = status["tenant"]

@@ -94,7 +94,7 @@ pub(crate) fn is_unknown_path(error: &anyhow::Error) -> bool {
 }
 
 /// Returns whether the listener does not serve the request, whatever its credential is.
-pub(super) fn is_not_served(error: &anyhow::Error) -> bool {
+pub(crate) fn is_not_served(error: &anyhow::Error) -> bool {
     error.downcast_ref().is_some_and(Rejected::is_not_served)
 }
 

@@ -1,6 +1,6 @@
 //! The arguments of `spanmillctl overrides set`, `unset`, `add`, `remove`, `undo` and `rollback`, and their requests.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -10,14 +10,15 @@ use api::overrides::{
     change_name, first_removal,
 };
 use clap::builder::NonEmptyStringValueParser;
+use model::TenantId;
 use reqwest::Method;
 use serde_json::Value;
 
-use super::change_text;
 use super::merge_patch::MergePatch;
 use super::report::{Report, some_of};
 use super::rollout::RolloutOptions;
 use super::selection::{Listing, Selection};
+use super::{change_text, plans};
 use crate::api_client::{ApiClient, Request};
 use crate::options::Output;
 
@@ -32,7 +33,7 @@ pub(super) struct Set {
     #[arg(value_name = "SETTING=VALUE", required_unless_present_any = ["plan", "file"])]
     assignments: Vec<String>,
 
-    /// Select a plan of the runtime file
+    /// Select a plan
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     plan: Option<String>,
 
@@ -132,14 +133,14 @@ pub(super) struct PatchOptions {
 }
 
 #[derive(Clone, Debug, clap::Args)]
-struct ChangeOptions {
+pub(super) struct ChangeOptions {
     /// The reason, for the history
     #[arg(long, value_name = "TEXT")]
-    comment: Option<String>,
+    pub(super) comment: Option<String>,
 
     /// Validate the change and estimate its effect on the series, but change nothing
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
 
     /// How long a dry run tries the settings on arriving spans, if that is needed
     // Not `--for`, which reads like the expiry of a change.
@@ -154,45 +155,26 @@ struct ChangeOptions {
 impl Set {
     /// Returns the patch that the arguments describe.
     pub(super) fn patch(&self) -> anyhow::Result<MergePatch> {
-        let mut patch = self
-            .file
-            .as_deref()
-            .map(MergePatch::read)
-            .transpose()?
-            .unwrap_or_default();
-        if let Some(plan) = &self.plan {
-            patch.insert("plan", plan.as_str().into())?;
-        }
-        for assignment in &self.assignments {
-            patch.assign(assignment)?;
-        }
-        // A block whose lines are commented out must not remove all settings below it.
-        if let Some(setting) = first_removal(&patch.0) {
-            anyhow::bail!("{setting} has no value: use \"overrides unset\" to remove it");
-        }
-        Ok(patch)
+        patch_of_values(
+            self.file.as_deref(),
+            self.plan.as_deref(),
+            &self.assignments,
+            "overrides",
+        )
     }
 }
 
 impl Unset {
     /// Returns the patch that the arguments describe.
     pub(super) fn patch(&self) -> anyhow::Result<MergePatch> {
-        let mut patch = MergePatch::default();
-        for setting in &self.paths {
-            patch.insert(setting, Value::Null)?;
-        }
-        Ok(patch)
+        patch_of_removals(&self.paths)
     }
 }
 
 impl Items {
     /// Returns the lists that the arguments describe.
     pub(super) fn patch(&self) -> anyhow::Result<MergePatch> {
-        let mut patch = MergePatch::default();
-        for assignment in &self.assignments {
-            patch.assign_items(assignment)?;
-        }
-        Ok(patch)
+        patch_of_items(&self.assignments)
     }
 }
 
@@ -237,7 +219,14 @@ impl Undo {
             Mode::Store
         };
         let request = |mode: Mode, tenant: &str| undo_request(mode, tenant, &body);
-        let mut report = Report::default();
+        let (mut report, mut of_plans) = (Report::default(), Report::default());
+        // Tenants may need a deleted plan back. A created plan can only go after them, so it gets a second attempt.
+        if self.selection.is_everything() {
+            let keys = plans::keys(&plans::list(client).await?.unwrap_or_default());
+            of_plans
+                .send_batch(client, &keys, |id| request(mode, id))
+                .await;
+        }
         // An undo is a remedy, so a tenant that fails must not hold up the others.
         report
             .send(client, &tenants, usize::MAX, |id| request(mode, id))
@@ -270,6 +259,21 @@ impl Undo {
             "Tenants that got {}: {found}. Undone now: {undone}. With conflicts: {conflicts}.",
             self.name
         ));
+        let failed = std::mem::take(&mut of_plans.problems);
+        of_plans.results.retain(|it| it.of_version.is_some());
+        let found = found + of_plans.results.len() + failed.len();
+        report.results.append(&mut of_plans.results);
+        if self.dry_run {
+            let note = |(plan, error)| {
+                format!("{plan} can only be undone if its tenants' undo ends this: {error}")
+            };
+            report.summary.extend(failed.into_iter().map(note));
+        } else {
+            let failed = Vec::from_iter(failed.into_keys());
+            report
+                .send_batch(client, &failed, |id| request(mode, id))
+                .await;
+        }
         // The selection of the change itself misses a tenant that has got another plan since.
         let mut outside = Report::default();
         outside
@@ -336,7 +340,8 @@ impl PatchOptions {
 }
 
 impl ChangeOptions {
-    fn request(&self, path: &str) -> Request {
+    /// Returns the request for a change, without method and body.
+    pub(super) fn request(&self, path: &str) -> Request {
         let mode = if self.dry_run {
             Mode::Preview(self.trial)
         } else {
@@ -350,19 +355,76 @@ impl ChangeOptions {
 impl Mode {
     /// Returns the request for a change, without method and body.
     pub(super) fn request(self, path: &str) -> Request {
+        let start = if path.contains('?') { '&' } else { '?' };
         let (query, trial) = match self {
             Self::Store => (String::new(), Duration::ZERO),
-            Self::Validate => ("?dry_run=true&skip_preview=true".to_owned(), Duration::ZERO),
-            Self::Preview(trial) => (format!("?dry_run=true&for={}ms", trial.as_millis()), trial),
+            Self::Validate => (
+                format!("{start}dry_run=true&skip_preview=true"),
+                Duration::ZERO,
+            ),
+            Self::Preview(trial) => (
+                format!("{start}dry_run=true&for={}ms", trial.as_millis()),
+                trial,
+            ),
         };
         Request::operator(&format!("{path}{query}"))
             .extra_timeout(trial.saturating_add(EXTRA_TIMEOUT))
     }
 }
 
-/// Returns the path of the operator's settings for a tenant.
-pub(super) fn overrides_path(tenant: &str) -> String {
-    format!("/api/v1/tenants/{tenant}/overrides")
+/// Returns the patch that sets values. `command` is the one whose `unset` removes them.
+pub(super) fn patch_of_values(
+    file: Option<&Path>,
+    plan: Option<&str>,
+    assignments: &[String],
+    command: &str,
+) -> anyhow::Result<MergePatch> {
+    let mut patch = file.map(MergePatch::read).transpose()?.unwrap_or_default();
+    if let Some(plan) = plan {
+        patch.insert("plan", plan.into())?;
+    }
+    for assignment in assignments {
+        patch.assign(assignment)?;
+    }
+    // A block whose lines are commented out must not remove all settings below it.
+    if let Some(setting) = first_removal(&patch.0) {
+        anyhow::bail!("{setting} has no value: use \"{command} unset\" to remove it");
+    }
+    Ok(patch)
+}
+
+/// Returns the patch that removes the settings with these dotted paths.
+pub(super) fn patch_of_removals(paths: &[String]) -> anyhow::Result<MergePatch> {
+    let mut patch = MergePatch::default();
+    for setting in paths {
+        patch.insert(setting, Value::Null)?;
+    }
+    Ok(patch)
+}
+
+/// Returns the lists that arguments of `add` or `remove` describe.
+pub(super) fn patch_of_items(assignments: &[String]) -> anyhow::Result<MergePatch> {
+    let mut patch = MergePatch::default();
+    for assignment in assignments {
+        patch.assign_items(assignment)?;
+    }
+    Ok(patch)
+}
+
+/// Returns the path of the operator's settings for a tenant, or for the key of a plan.
+pub(super) fn overrides_path(key: &str) -> String {
+    format!("{}/overrides", record_path(key))
+}
+
+/// Returns the path of a tenant, or of the plan with a key.
+pub(super) fn record_path(key: &str) -> String {
+    match TenantId::parse_key(key)
+        .as_ref()
+        .and_then(TenantId::plan_name)
+    {
+        Some(plan) => format!("/api/v1/plans/{plan}"),
+        None => format!("/api/v1/tenants/{key}"),
+    }
 }
 
 /// Returns the request that undoes a change of a tenant.

@@ -40,6 +40,13 @@ pub(super) fn details(response: &ChangeResponse) -> String {
             let _ = writeln!(text, "  in force: {}", line(change));
         }
     }
+    if let Some(plan) = response
+        .plan
+        .as_ref()
+        .filter(|_| !response.changes.is_empty())
+    {
+        let _ = writeln!(text, "  affects {}", plan.describe_tenants());
+    }
     for path in &response.conflicts {
         let _ = writeln!(
             text,

@@ -57,6 +57,15 @@ impl Selection {
         *self != Self::default()
     }
 
+    /// Returns whether the only condition is `--all-tenants`.
+    pub(super) fn is_everything(&self) -> bool {
+        *self
+            == Self {
+                all_tenants: true,
+                ..Self::default()
+            }
+    }
+
     /// Returns the selected ids. Rejects an empty result, and a list with unknown tenants.
     pub(super) fn resolve(&self, listing: &Listing) -> anyhow::Result<BTreeSet<String>> {
         let mut ids = match (&self.tenants, &self.tenants_file) {

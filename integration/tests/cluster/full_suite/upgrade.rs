@@ -4,6 +4,7 @@ mod accounts;
 mod from_0_1;
 mod long_gossip;
 mod new_commands;
+mod plans;
 mod settings_reports;
 mod single_process;
 mod usage;

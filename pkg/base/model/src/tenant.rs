@@ -3,10 +3,15 @@
 use std::fmt;
 use std::sync::Arc;
 
+/// The start of a plan's key. No id has a colon.
+const PLAN_PREFIX: &str = "plan:";
+
 /// The id of a tenant, from `X-Scope-OrgID`. Cloning is cheap.
 ///
 /// It has 1 to 150 characters of `A-Z a-z 0-9 ! - _ . * ' ( )`, and is neither `.` nor `..`, as in
 /// Grafana's dskit. Without a path separator, no tenant can reach the files of another one.
+///
+/// The store also uses this type for its keys. The [key of a plan](Self::of_plan) is no valid id.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TenantId(Arc<str>);
 
@@ -63,6 +68,29 @@ impl TenantId {
         Ok(Self(Arc::from(id)))
     }
 
+    /// Returns the key under which the store has a plan; `None` unless the name has 1 to 64 letters, digits, dots, `-`
+    /// and `_`, and begins with a letter or digit.
+    pub fn of_plan(name: &str) -> Option<Self> {
+        let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
+        let is_valid = name.len() <= 64
+            && name.starts_with(|it: char| it.is_ascii_alphanumeric())
+            && name.chars().all(is_allowed);
+        is_valid.then(|| Self(format!("{PLAN_PREFIX}{name}").into()))
+    }
+
+    /// Returns the name of the plan, if this is the key of one.
+    pub fn plan_name(&self) -> Option<&str> {
+        self.0.strip_prefix(PLAN_PREFIX)
+    }
+
+    /// Parses a key of the store: an id, or the key of a plan.
+    pub fn parse_key(key: &str) -> Option<Self> {
+        match key.strip_prefix(PLAN_PREFIX) {
+            Some(name) => Self::of_plan(name),
+            None => Self::parse(key).ok(),
+        }
+    }
+
     /// Returns the id.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -91,6 +119,11 @@ impl TenantId {
 
     /// Returns the tenant of a directory name; `None` if the name is invalid.
     pub fn from_directory(name: &str) -> Option<Self> {
+        Self::key_from_directory(name).filter(|key| key.plan_name().is_none())
+    }
+
+    /// As [`Self::from_directory`], but also accepts the key of a plan.
+    pub fn key_from_directory(name: &str) -> Option<Self> {
         let mut id = Vec::new();
         let (mut bits, mut count) = (0_u32, 0);
         for byte in name.bytes() {
@@ -106,7 +139,7 @@ impl TenantId {
                 id.push((bits >> count) as u8);
             }
         }
-        let tenant = Self::parse(std::str::from_utf8(&id).ok()?).ok()?;
+        let tenant = Self::parse_key(std::str::from_utf8(&id).ok()?)?;
         (tenant.directory() == name).then_some(tenant)
     }
 }
@@ -160,6 +193,19 @@ mod tests {
         );
         for id in ["con", "...", "Team", "team", "a.b-c_d!*'()"] {
             assert_eq!(TenantId::parse(id).unwrap().as_str(), id);
+        }
+    }
+
+    #[test]
+    fn key_of_a_plan_is_never_read_as_a_tenant() {
+        let key = TenantId::of_plan("free-2.1").unwrap();
+        assert_eq!(key.plan_name(), Some("free-2.1"));
+        assert!(TenantId::parse(key.as_str()).is_err());
+        assert_eq!(TenantId::from_directory(&key.directory()), None);
+        assert_eq!(TenantId::parse_key(key.as_str()).as_ref(), Some(&key));
+        assert_eq!(TenantId::key_from_directory(&key.directory()), Some(key));
+        for name in ["", "..", "a/b", "a:b", &"x".repeat(65)] {
+            assert_eq!(TenantId::of_plan(name), None, "{name}");
         }
     }
 

@@ -3,6 +3,7 @@
 mod change_log;
 mod digest;
 mod operator_documents;
+mod stored_plans;
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

@@ -84,6 +84,15 @@ pub enum UserOverridesError {
     /// A tenant cannot be created twice.
     #[error("this tenant exists already")]
     TenantExists,
+    /// Neither the runtime file nor the API has a plan with this name.
+    #[error("there is no plan {0:?}; check the name, or use \"spanmillctl plans create\"")]
+    UnknownPlan(String),
+    /// A plan cannot be created twice.
+    #[error("this plan exists already; change it with \"spanmillctl plans set\"")]
+    PlanExists,
+    /// A change would remove a plan that these tenants have.
+    #[error("this would remove a plan that is in use by {0}; give them another plan first")]
+    PlanInUse(String),
     /// No valid token has the id. The message lacks it, because it may be the secret by mistake.
     #[error("this tenant has no valid token with this id")]
     UnknownToken,
@@ -116,17 +125,22 @@ impl UserOverridesError {
         match self {
             Self::Invalid(_) | Self::NotJson(_) => StatusCode::BAD_REQUEST,
             Self::TooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-            Self::NotFound | Self::NotInHistory(_) | Self::NothingToUndo | Self::UnknownToken => {
-                StatusCode::NOT_FOUND
-            }
+            Self::NotFound
+            | Self::NotInHistory(_)
+            | Self::NothingToUndo
+            | Self::UnknownToken
+            | Self::UnknownPlan(_) => StatusCode::NOT_FOUND,
             Self::Broken(_) | Self::DamagedRecord(_) => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Forbidden(_) => StatusCode::FORBIDDEN,
             Self::TooManyNewTokens(_) => StatusCode::TOO_MANY_REQUESTS,
             Self::VersionRequired => StatusCode::PRECONDITION_REQUIRED,
             Self::VersionMismatch => StatusCode::PRECONDITION_FAILED,
-            Self::Conflicting(_) | Self::NameInUse(_) | Self::TenantExists | Self::LaterRecord => {
-                StatusCode::CONFLICT
-            }
+            Self::Conflicting(_)
+            | Self::NameInUse(_)
+            | Self::TenantExists
+            | Self::PlanExists
+            | Self::PlanInUse(_)
+            | Self::LaterRecord => StatusCode::CONFLICT,
             Self::Contended { .. }
             | Self::Busy
             | Self::Unavailable(_)

@@ -2,8 +2,8 @@
 //!
 //! The settings of a tenant come from several layers, which are merged key by key into a
 //! [`TenantConfig`]. From weakest to strongest: built-in defaults, the `metrics_generator` block of
-//! the configuration, `overrides.defaults`, the `"*"` entry of the runtime file, the tenant's plan,
-//! its entry in the runtime file, the operator's settings from the API, and the tenant's own.
+//! the configuration, `overrides.defaults`, the `"*"` entry of the runtime file, the tenant's plan
+//! from that file and from the API, its entry in the runtime file, the operator's settings from the API, and the tenant's own.
 //!
 //! [`Overrides::for_tenant`] returns the settings in force.
 //!

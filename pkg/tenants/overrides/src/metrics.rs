@@ -36,8 +36,10 @@ impl OverridesMetrics {
 
     pub(crate) fn update(&self, snapshot: &Snapshot) {
         let rejections = &snapshot.rejections;
-        let refused =
-            rejections.tenants.len() + rejections.plans.len() + snapshot.invalid_documents;
+        let refused = rejections.tenants.len()
+            + rejections.plans.len()
+            + snapshot.invalid_documents
+            + snapshot.invalid_plans().count();
         let has_problems = refused > 0 || rejections.result() != ReloadResult::Applied;
         self.reload_failed.set(i64::from(has_problems));
         self.tenants

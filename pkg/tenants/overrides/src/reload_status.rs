@@ -98,7 +98,12 @@ impl Rejections {
         names.filter(|name| !self.removed_plans.contains(*name))
     }
 
-    /// Returns the reason why a plan cannot be selected. The empty name selects none.
+    /// Returns whether the runtime file has a plan or had it, even an invalid one.
+    pub(crate) fn knows_plan(&self, plans: &Plans, name: &str) -> bool {
+        plans.contains_key(name) || self.plans.contains_key(name)
+    }
+
+    /// Returns the reason why the runtime file offers no plan with a name. The empty name selects none.
     pub(crate) fn plan_problem(&self, plans: &Plans, name: &str) -> Option<Problem> {
         let message = if self.removed_plans.contains(name) {
             format!(
@@ -112,7 +117,8 @@ impl Rejections {
             let names: Vec<_> = self.selectable(plans).collect();
             let advice = match settings::closest_name(name, &names) {
                 Some(closest) => format!("did you mean {closest:?}?"),
-                None => "add it below plans, or select another".to_owned(),
+                None => "add it below plans, as {} if the API has its settings, or select another"
+                    .to_owned(),
             };
             format!("there is no plan {name:?} in the runtime file; {advice}")
         };

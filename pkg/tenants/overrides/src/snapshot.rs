@@ -19,6 +19,7 @@ use tenant_config::overrides_document::{OverridesDocument, to_public_json};
 use self::setting_warnings::Warnings;
 use crate::layer::{self, Layer, unknown_forwarders};
 use crate::layer_sources::OverridesSources;
+use crate::layer_stack::stored_plan::StoredPlanKind;
 use crate::layer_stack::tenant_map::TenantMap;
 use crate::layer_stack::{LayerName, LayerStack, NamedLayer};
 use crate::reload_status::{Rejections, Reload};
@@ -100,6 +101,7 @@ impl Snapshot {
                 defaults: Some(Arc::clone(&sources.defaults)),
                 all_tenants: file.all_tenants,
                 plans: file.plans,
+                stored_plans: Arc::clone(&old.stored_plans),
                 by_tenant: Arc::new(file.tenants),
                 by_operator: old.by_operator.clone(),
                 by_api: old.by_api.clone(),
@@ -112,6 +114,7 @@ impl Snapshot {
         if before.is_some_and(|before| before.reload.is_some()) {
             snapshot.forget_unused_plans();
         }
+        snapshot.forget_replaced_plans();
         snapshot.merge_changed(before)?;
         if before.is_none() {
             let found = snapshot.setting_warnings(None);
@@ -158,6 +161,26 @@ impl Snapshot {
             self.find_warnings(&tenant);
         }
         Ok(())
+    }
+
+    /// Updates the settings and the warnings of all tenants after a change of stored plans.
+    pub(crate) fn refresh_plans(&mut self, before: &Self) {
+        self.forget_replaced_plans();
+        // Merging cannot fail, because each layer was checked when it was created.
+        let _ = self.merge_changed(Some(before)).ok().expected();
+        self.reuse_unchanged(before);
+    }
+
+    /// Forgets the plans that have moved from the runtime file to the API.
+    pub(crate) fn forget_replaced_plans(&mut self) {
+        let created = self.layers.stored_plans(StoredPlanKind::Created);
+        let replaced = created.filter(|name| self.rejections.removed_plans.contains(*name));
+        for name in Vec::from_iter(replaced.map(str::to_owned)) {
+            self.layers.plans.remove(&name);
+            Arc::make_mut(&mut self.rejections)
+                .removed_plans
+                .remove(&name);
+        }
     }
 
     fn forget_unused_plans(&mut self) {
@@ -219,7 +242,8 @@ impl Snapshot {
     /// Updates the settings and the warnings of a tenant after a change of its layers.
     pub(crate) fn refresh(&mut self, tenant: &TenantId) {
         let strongest = self.layers.named(Some(tenant)).next_back();
-        let has_own = strongest.is_some_and(|(name, _)| name >= LayerName::Tenant);
+        let has_own = strongest.is_some_and(|(name, _)| name >= LayerName::Tenant)
+            || tenant.plan_name().is_some();
         let config = if has_own || self.unknown_destinations.contains(tenant) {
             // Merging cannot fail, because each layer was checked when it was created.
             self.merge(tenant).ok().expected()
@@ -260,6 +284,11 @@ impl Snapshot {
     /// Takes the layers of both APIs from `now`. They may have changed while this snapshot was
     /// resolved.
     pub(crate) fn take_stored_layers(&mut self, now: &Self) {
+        if !Arc::ptr_eq(&self.layers.stored_plans, &now.layers.stored_plans) {
+            let before = self.clone();
+            self.layers.stored_plans = Arc::clone(&now.layers.stored_plans);
+            self.refresh_plans(&before);
+        }
         let before = self.layers.clone();
         self.layers.by_operator.clone_from(&now.layers.by_operator);
         self.layers.by_api.clone_from(&now.layers.by_api);

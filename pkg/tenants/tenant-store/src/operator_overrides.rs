@@ -1,6 +1,6 @@
 //! Settings that the operator changes through the API, with history and expiry.
 //!
-//! Each tenant has one record in the store of `user_configurable`. A change reads it, adds a version, and
+//! Each tenant and each [plan](plans) has one record in the store of `user_configurable`. A change reads it, adds a version, and
 //! writes it on the condition that no other writer was faster.
 
 mod account;
@@ -10,6 +10,7 @@ mod desired_settings;
 mod in_force;
 mod list_edits;
 mod own_tokens;
+mod plans;
 mod proposal;
 
 use std::collections::BTreeMap;
@@ -69,6 +70,10 @@ pub enum OperatorChange {
     Rollback(RollbackRequest),
     /// Takes a named change back, and keeps later ones.
     Undo(UndoRequest),
+    /// Creates a plan with these settings.
+    CreatePlan(ChangeRequest),
+    /// Deletes a plan. The request has no settings.
+    DeletePlan(ChangeRequest),
 }
 
 /// A valid change that was not made.
@@ -138,9 +143,13 @@ impl OperatorOverrides {
         change: &OperatorChange,
         if_match: Option<&IfMatch>,
     ) -> Result<DryRun, UserOverridesError> {
+        Box::pin(self.catch_up(tenant, change.selected_plan())).await?;
         let loaded = self.load(tenant, change, if_match).await?;
         let proposal = self.propose(tenant, &loaded, change, if_match)?;
-        let (layer, mut response) = (ProposedLayer::of(&proposal.entry), proposal.response);
+        let (layer, mut response) = (
+            ProposedLayer::of(tenant, &proposal.entry),
+            proposal.response,
+        );
         let mut config = self.overrides.for_tenant(tenant);
         if proposal.is_needed {
             let state = layer.state(&self.overrides, tenant)?;
@@ -151,6 +160,10 @@ impl OperatorOverrides {
                 response.layer,
                 &response.changes,
             )?;
+            // For a plan, this key only marks its creation.
+            response
+                .in_force
+                .retain(|it| tenant.plan_name().is_none() || it.path != "plan");
             config = Arc::clone(state.for_tenant(tenant));
         }
         Ok(DryRun {
@@ -181,6 +194,7 @@ impl OperatorOverrides {
         let _write_lock = self.write_locks.lock(tenant).await?;
         // In the wrong store, the change may seem to need no write.
         self.follower().store.check_shared()?;
+        Box::pin(self.catch_up(tenant, change.selected_plan())).await?;
         // All attempts share the id, so that a later one recognizes the write of an earlier one.
         let id = change.entry_id(rand::random())?;
         let mut attempted = ChangeResponse::default();
@@ -224,10 +238,14 @@ impl OperatorOverrides {
                 ..response
             };
             let line = AuditLine::of_overrides(tenant, &author, &attempted, attempted.version);
-            if self.commit(tenant, loaded).await? {
+            let committed = self.commit(tenant, loaded).await;
+            if matches!(committed, Err(UserOverridesError::PlanInUse(_)))
+                || *committed.as_ref().unwrap_or(&false)
+            {
                 line.settle(true);
-                return Ok(attempted);
+                return committed.map(|_| attempted);
             }
+            committed?;
             unsettled = Some(line);
         }
         Err(UserOverridesError::Contended {
@@ -299,7 +317,7 @@ impl OperatorOverrides {
         if !matches!(change, OperatorChange::Undo(_)) {
             self.check_tenant_limit(loaded)?;
         }
-        let proposal = Proposal::new(
+        let mut proposal = Proposal::new(
             &self.overrides,
             tenant,
             &loaded.record,
@@ -312,24 +330,32 @@ impl OperatorOverrides {
             Some(IfMatch::New) => version == 0,
             Some(IfMatch::Versions(versions)) => versions.contains(&version.to_string()),
         };
-        holds
-            .then_some(proposal)
-            .ok_or(UserOverridesError::VersionMismatch)
+        if !holds {
+            return Err(UserOverridesError::VersionMismatch);
+        }
+        if tenant.plan_name().is_some() {
+            self.complete_plan_proposal(tenant, &loaded.record, change, &mut proposal)?;
+        }
+        Ok(proposal)
     }
 
     /// Writes a record. Returns false if another writer was faster.
     async fn commit(&self, tenant: &TenantId, loaded: Loaded) -> Result<bool, UserOverridesError> {
         let (sender, response) = oneshot::channel();
-        let (records, tenant) = (self.records.clone(), tenant.clone());
+        let (this, tenant) = (self.clone(), tenant.clone());
         self.tasks.spawn("operator-change", async move {
+            let at_risk = this.plans_at_risk(&tenant, &loaded);
+            let committed = match this.records.publish(&tenant, loaded).await {
+                Ok(()) => Box::pin(this.keep_used_plans(&tenant, at_risk))
+                    .await
+                    .map(|()| true),
+                Err(PutError::Changed) => Ok(false),
+                Err(PutError::Store(error)) => Err(error.into()),
+            };
             // The receiver is gone if the client disconnected.
-            let _ = sender.send(records.publish(&tenant, loaded).await);
+            let _ = sender.send(committed);
         });
-        match response.await.map_err(|_| UserOverridesError::Stopping)? {
-            Ok(()) => Ok(true),
-            Err(PutError::Changed) => Ok(false),
-            Err(PutError::Store(error)) => Err(error.into()),
-        }
+        response.await.map_err(|_| UserOverridesError::Stopping)?
     }
 
     /// Replaces the tenant's own settings by those of an entry, and returns the new version.
@@ -386,7 +412,10 @@ impl OperatorChange {
     /// Returns the reason that the request gives.
     pub fn comment(&self) -> &str {
         match self {
-            Self::Patch(request) | Self::Replace(request) => &request.comment,
+            Self::Patch(request)
+            | Self::Replace(request)
+            | Self::CreatePlan(request)
+            | Self::DeletePlan(request) => &request.comment,
             Self::Rollback(request) => &request.comment,
             Self::Undo(request) => &request.comment,
         }
@@ -395,13 +424,24 @@ impl OperatorChange {
     /// Returns the name of the change that the request makes or undoes.
     fn name(&self) -> Result<Option<String>, UserOverridesError> {
         let name = match self {
-            Self::Patch(request) | Self::Replace(request) => request.name.as_deref(),
+            Self::Patch(request)
+            | Self::Replace(request)
+            | Self::CreatePlan(request)
+            | Self::DeletePlan(request) => request.name.as_deref(),
             Self::Rollback(_) => None,
             Self::Undo(request) => Some(request.name.as_str()),
         };
         name.map(change_name)
             .transpose()
             .map_err(|rule| invalid("name", rule))
+    }
+
+    /// Returns the plan that the request names for a tenant.
+    fn selected_plan(&self) -> Option<&str> {
+        match self {
+            Self::Patch(request) | Self::Replace(request) => request.settings.get("plan")?.as_str(),
+            _ => None,
+        }
     }
 
     fn entry_id(&self, random: u64) -> Result<String, UserOverridesError> {
@@ -429,10 +469,14 @@ fn describe(tenant: &TenantId, record: &Record) -> OverridesResponse {
                 .map(|edit| (edit.keys.join("."), rfc3339(change.expires_ms))),
         );
     }
+    let mut settings = record.settings.merged();
+    if tenant.plan_name().is_some() {
+        settings.shift_remove("plan");
+    }
     OverridesResponse {
         tenant: tenant.to_string(),
         version: record.version(ChangedLayer::Operator),
-        settings: record.settings.merged(),
+        settings,
         expiring: expiring
             .into_iter()
             .map(|(path, expires_at)| ExpiringSetting { path, expires_at })

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use overrides::{UserDocument, UserOverridesError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use settings::{Problem, Problems};
 use telemetry::Expected as _;
 
@@ -52,6 +53,9 @@ pub(crate) struct Record {
     /// `None` before the first step of the life cycle.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) account: Option<Account>,
+    /// The last settings of a deleted plan, in which `plan` is the empty name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    deleted_plan: Option<Map<String, Value>>,
     /// The highest version so far.
     pub(crate) last_version: u64,
     /// Oldest first.
@@ -114,6 +118,30 @@ impl Record {
             self.settings = entry.settings.clone();
         }
         self.history.push(entry);
+    }
+
+    /// Keeps the last settings of a deleted plan where nodes read them, for a tenant that gets it at the same time.
+    pub(crate) fn keep_deleted_plan(&mut self) {
+        let versions = self.entries(ChangedLayer::Operator).map(|it| &it.settings);
+        let last = versions.rev().find(|it| **it != TimedSettings::default());
+        let last = last.filter(|it| it.creates_plan() && self.settings == TimedSettings::default());
+        self.deleted_plan = last.map(|it| {
+            let mut settings = it.permanent.clone();
+            settings.insert("plan".to_owned(), "".into());
+            settings
+        });
+    }
+
+    /// Returns the last version in which a plan existed.
+    pub(crate) fn last_with_plan(&self) -> Option<&Entry> {
+        self.entries(ChangedLayer::Operator)
+            .rfind(|it| it.settings.creates_plan())
+    }
+
+    /// Returns the name of the operator's last change, unless that is an undo.
+    pub(crate) fn last_name(&self) -> Option<&str> {
+        let last = self.entries(ChangedLayer::Operator).next_back()?;
+        Some(last.label().filter(|_| !last.is_undo())?.1)
     }
 
     /// Adds the entries of changes that have expired. Every reader derives the same ones; the next write stores them.

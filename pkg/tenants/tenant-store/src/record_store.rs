@@ -50,6 +50,8 @@ pub(crate) struct Loaded {
     pub(crate) has_own: bool,
     /// Whether its write must not wait for the polls of other nodes, whatever its last change is.
     pub(crate) is_urgent: bool,
+    /// The plans that the stored object selects.
+    pub(crate) selected_plans: Vec<String>,
 }
 
 impl RecordStore {
@@ -146,6 +148,8 @@ impl RecordStore {
                 ..Loaded::default()
             };
             loaded.record.expire(now_ms);
+            let selected = loaded.record.settings.selected_plans();
+            loaded.selected_plans = selected.map(str::to_owned).collect();
             if let Some(own) = own {
                 loaded.reconcile(own.as_ref(), now_ms);
             }
@@ -163,7 +167,14 @@ impl RecordStore {
     }
 
     /// Writes a record with new settings of the operator, and applies them. Not cancel-safe.
-    pub(crate) async fn publish(&self, tenant: &TenantId, loaded: Loaded) -> Result<(), PutError> {
+    pub(crate) async fn publish(
+        &self,
+        tenant: &TenantId,
+        mut loaded: Loaded,
+    ) -> Result<(), PutError> {
+        if tenant.plan_name().is_some() {
+            loaded.record.keep_deleted_plan();
+        }
         // A deletion revokes all tokens, and leaves no history that says so.
         let ends_account =
             loaded.record.account.is_none() && self.follower.layer.accounts.has(tenant);

@@ -205,15 +205,20 @@ impl StoredLayers {
         identity.admit()
     }
 
-    /// Makes the next polls list the store if one of these notices is from a node that does not write to the index.
-    pub fn watch_writers<'a>(&self, mut notices: impl Iterator<Item = &'a str>) {
+    /// Returns whether a notice is from a version up to 0.3.0, which knows neither the index nor stored plans.
+    pub fn is_notice_of_old_node(notice: &str) -> bool {
         #[derive(Deserialize)]
         struct Writer {
             #[serde(default)]
             indexed: bool,
         }
         // A node without a store has no notice.
-        if notices.any(|text| serde_json::from_str(text).is_ok_and(|it: Writer| !it.indexed)) {
+        serde_json::from_str(notice).is_ok_and(|it: Writer| !it.indexed)
+    }
+
+    /// Makes the next polls list the store if one of these notices is from a node that does not write to the index.
+    pub fn watch_writers<'a>(&self, mut notices: impl Iterator<Item = &'a str>) {
+        if notices.any(Self::is_notice_of_old_node) {
             if let Some(own) = &self.own {
                 own.follower().note_unindexed_writer();
             }

@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 /// The table of contents of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupIndex {
-    /// The names of all parts, such as `tenant/acme` and `usage/2026-01-31`.
+    /// The names of all parts, such as `plan/free`, `tenant/acme` and `usage/2026-01-31`.
     pub parts: Vec<String>,
 }
 
-/// All stored data of a tenant, or the usage of a day or a month.
+/// All stored data of a tenant or a plan, or the usage of a day or a month.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackupPart {
@@ -33,4 +33,8 @@ pub struct ImportResponse {
     pub warnings: Vec<String>,
     /// The reasons why settings of the tenant are left out. The rest of the part is imported.
     pub invalid_settings: Vec<String>,
+    /// The plans that the operator's settings select and this installation lacks, if that is why they are left out.
+    /// The first of `invalid_settings` then says so.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_plans: Vec<String>,
 }

@@ -18,6 +18,7 @@ pub mod log_level;
 pub mod missing_service;
 pub mod namespaces;
 pub mod overrides;
+pub mod plans;
 pub mod problems;
 pub mod processors;
 pub mod receivers;

@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::billing::{Bill, Saving};
+use crate::plans::PlanSummary;
 use crate::tenants::{MissingNode, TrialSummary};
 
 /// The settings that the operator has made for a tenant through the API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OverridesResponse {
-    /// The tenant.
+    /// The tenant, or `plan:NAME`.
     pub tenant: String,
     /// The version of these settings, also the `ETag`; 0 before the first change.
     pub version: u64,
@@ -96,7 +97,7 @@ pub enum ChangedLayer {
 /// The result of a change or of a dry run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeResponse {
-    /// The tenant.
+    /// The tenant, or `plan:NAME`.
     pub tenant: String,
     /// The layer of the change.
     pub layer: ChangedLayer,
@@ -121,6 +122,9 @@ pub struct ChangeResponse {
     /// For an undo, the dotted paths of the settings that keep the value of a later change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conflicts: Vec<String>,
+    /// For a change of a plan, the plan before it, with the number of tenants that the change reaches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<PlanSummary>,
 }
 
 /// A changed setting.
@@ -195,7 +199,7 @@ pub struct MetricChange {
 /// `/api/v1/tenants/{id}/overrides/history`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryResponse {
-    /// The tenant.
+    /// The tenant, or `plan:NAME`.
     pub tenant: String,
     /// The last 100 changes of each layer, newest first.
     pub entries: Vec<HistoryEntry>,

@@ -15,7 +15,7 @@ use server::Access;
 
 use crate::api_routes::errors::{API_OFF, NOT_JSON, STORE_FULL, TOO_LARGE};
 use crate::api_routes::{ApiRoutes, Operation};
-use crate::operator_api::{CHANGE, OperatorApi, enabled};
+use crate::operator_api::{CHANGE, OperatorApi, enabled, plans};
 use crate::rejection::Rejection;
 use crate::request_origin::{RequestOrigin, role_of};
 use crate::tenant_jobs::OPERATORS;
@@ -46,6 +46,7 @@ struct ImportQuery {
 }
 
 enum PartName {
+    /// The id of a tenant, or the key of a plan.
     Tenant(TenantId),
     Usage(String),
 }
@@ -54,9 +55,10 @@ impl PartName {
     fn parse(name: &str) -> Result<Self, Rejection> {
         match name.split_once('/') {
             Some(("tenant", id)) => Ok(Self::Tenant(TenantId::parse(id)?)),
+            Some(("plan", name)) => Ok(Self::Tenant(plans::key_of(name)?)),
             Some(("usage", date)) => Ok(Self::Usage(date.to_owned())),
             _ => Err(Rejection::bad_request(
-                "name must be tenant/ID or usage/DATE",
+                "name must be plan/NAME, tenant/ID or usage/DATE",
             )),
         }
     }
@@ -126,7 +128,11 @@ async fn index(
     let deleted = deletion.exchange_tombstones().await.map_err(unavailable)?;
     let dates = api.usage.stored_dates().await.map_err(unavailable)?;
     tenants.extend(deleted.keys().filter_map(|id| TenantId::parse(id).ok()));
-    let mut parts = Vec::from_iter(tenants.iter().map(|id| format!("tenant/{id}")));
+    // Plans come first, because an import needs them for their tenants.
+    let plans = tenants.iter().filter_map(TenantId::plan_name);
+    let mut parts = Vec::from_iter(plans.map(|name| format!("plan/{name}")));
+    tenants.retain(|it| it.plan_name().is_none());
+    parts.extend(tenants.iter().map(|id| format!("tenant/{id}")));
     parts.extend(dates.iter().map(|date| format!("usage/{date}")));
     tracing::info!(
         credential = origin.credential(),
@@ -216,6 +222,7 @@ async fn import_tenant(
     is_dry_run: bool,
     origin: &RequestOrigin,
 ) -> Result<ImportResponse, Rejection> {
+    api.check_upgraded(tenant)?;
     let known = deletion.tombstone(tenant).await.map_err(unavailable)?;
     let (layer, id) = (api.layer.clone(), tenant.clone());
     let work = Box::pin(async move { layer.plan_import(&id, &part, known).await });

@@ -39,6 +39,7 @@ pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         crate::operator_api::accounts::api_routes().operations,
         crate::delete_tenant::api_routes().operations,
         crate::operator_api::api_routes().operations,
+        crate::operator_api::plans::api_routes().operations,
         crate::backup::api_routes().operations,
     ]
     .concat()

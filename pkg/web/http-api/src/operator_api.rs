@@ -1,16 +1,19 @@
 //! `/api/v1/tenants/{tenant}/overrides`: the API through which operators change the settings of any tenant.
-//! Its modules add accounts and usage. On the admin listener, and with authentication also on the HTTP API.
+//! Its modules add accounts, plans and usage. On the admin listener, and with authentication also on the HTTP API.
 
 pub(crate) mod accounts;
+pub(crate) mod plans;
 pub(crate) mod usage;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::overrides::{
     ChangeRequest, ChangeResponse, HistoryResponse, OverridesResponse, RollbackRequest, UndoRequest,
 };
-use axum::extract::{Path, Query, Request, State};
+use axum::extract::{FromRequestParts, Path, Query, Request, State};
 use axum::http::header::{ETAG, RETRY_AFTER};
+use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
@@ -69,13 +72,19 @@ struct ChangeQuery {
     /// Duration of the trial, if a dry run needs one; at most 5m. Default: 10s.
     #[serde(rename = "for")]
     duration: String,
+    /// For the dry run of a plan, one of its tenants, whose series the preview estimates.
+    for_tenant: Option<String>,
 }
+
+/// The tenant in the path, or the key of the plan.
+struct RecordKey(TenantId);
 
 /// Returns the routes. Without `api`, they respond that the API is disabled.
 pub fn routes(api: Option<OperatorApi>) -> Router {
     api_routes()
         .router
         .merge(accounts::api_routes().router)
+        .merge(plans::api_routes().router)
         .merge(usage::api_routes().router)
         .layer(axum::middleware::map_response(add_retry_after))
         .with_state(api)
@@ -99,6 +108,7 @@ impl OperatorApi {
     ) -> Result<DryRun, Rejection> {
         // A preview must reject a comment that the change itself would reject.
         Attribution::new(None, change.comment())?;
+        self.check_upgraded(tenant)?;
         let (layer, id) = (self.layer.clone(), tenant.clone());
         let work = async move { layer.dry_run(&id, &change, if_match.as_ref()).await };
         let mut dry_run = self.scheduler.run(OPERATORS, CHANGE, work).await??;
@@ -131,6 +141,7 @@ impl OperatorApi {
         origin: &RequestOrigin,
     ) -> Result<ChangeResponse, Rejection> {
         let author = origin.attribution(change.comment())?;
+        self.check_upgraded(tenant)?;
         let (layer, id) = (self.layer.clone(), tenant.clone());
         let work =
             Box::pin(async move { layer.change(&id, &change, if_match.as_ref(), author).await });
@@ -139,6 +150,19 @@ impl OperatorApi {
         let mut response = self.scheduler.run(OPERATORS, CHANGE, work).await??;
         response.warnings.extend(warning);
         Ok(response)
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for RecordKey {
+    type Rejection = Rejection;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Rejection> {
+        let path = Path::<BTreeMap<String, String>>::from_request_parts(parts, state).await;
+        let Path(path) = path.map_err(Rejection::bad_request)?;
+        Ok(Self(match path.get("plan") {
+            Some(plan) => plans::key_of(plan)?,
+            None => TenantId::parse(path.get("tenant").map_or("", String::as_str))?,
+        }))
     }
 }
 
@@ -254,28 +278,28 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
 
 async fn show(
     State(api): State<Option<OperatorApi>>,
-    Path(tenant): Path<String>,
+    RecordKey(tenant): RecordKey,
 ) -> Result<Response, Rejection> {
-    let (current, _) = enabled(api)?.read(&TenantId::parse(&tenant)?).await?;
+    let (current, _) = enabled(api)?.read(&tenant).await?;
     Ok(with_version(current.version, Json(current)))
 }
 
 async fn history(
     State(api): State<Option<OperatorApi>>,
-    Path(tenant): Path<String>,
+    RecordKey(tenant): RecordKey,
 ) -> Result<Json<HistoryResponse>, Rejection> {
-    let (_, history) = enabled(api)?.read(&TenantId::parse(&tenant)?).await?;
+    let (_, history) = enabled(api)?.read(&tenant).await?;
     Ok(Json(history))
 }
 
 async fn change(
     State(api): State<Option<OperatorApi>>,
-    Path(tenant): Path<String>,
+    RecordKey(tenant): RecordKey,
     Query(query): Query<ChangeQuery>,
     origin: RequestOrigin,
     request: Request,
 ) -> Result<Response, Rejection> {
-    let (api, tenant) = (enabled(api)?, TenantId::parse(&tenant)?);
+    let api = enabled(api)?;
     let (parts, body) = request.into_parts();
     let if_match = if_match(&parts.headers)?;
     let duration =
@@ -289,13 +313,32 @@ async fn change(
         _ if parts.uri.path().ends_with("/undo") => {
             serde_json::from_slice(body).map(OperatorChange::Undo)
         }
+        _ if parts.uri.path().ends_with("/create") => {
+            serde_json::from_slice(body).map(OperatorChange::CreatePlan)
+        }
+        _ if parts.uri.path().ends_with("/delete") => {
+            serde_json::from_slice(body).map(plans::deletion)
+        }
         _ => serde_json::from_slice(body).map(OperatorChange::Rollback),
     };
     let change = change.map_err(|error| {
         Rejection::bad_request(format!("the body is not the expected JSON: {error}"))
     })?;
+    if query.for_tenant.is_some() && !(query.dry_run && tenant.plan_name().is_some()) {
+        return Err(Rejection::bad_request(
+            "for_tenant is only for the dry run of a plan",
+        ));
+    }
     let response = if query.dry_run && query.skip_preview {
         api.validate(&tenant, change, if_match).await?.response
+    } else if query.dry_run && tenant.plan_name().is_some() {
+        let sample = query
+            .for_tenant
+            .as_deref()
+            .map(TenantId::parse)
+            .transpose()?;
+        let dry_run = api.validate(&tenant, change, if_match).await?;
+        Box::pin(api.preview_plan(&tenant, dry_run, sample, duration)).await?
     } else if query.dry_run {
         api.preview(&tenant, change, if_match, duration).await?
     } else {

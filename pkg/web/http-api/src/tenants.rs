@@ -78,7 +78,7 @@ const MAX_LIMIT: usize = 10_000;
 /// The components that these pages read.
 #[derive(Clone, Debug)]
 pub struct Tenants {
-    overrides: Overrides,
+    pub(crate) overrides: Overrides,
     /// `None` if this process generates no metrics.
     generator: Option<Generator>,
     remote_write: Option<RemoteWrite>,

@@ -242,7 +242,7 @@ impl BucketStore {
     fn tenant_of(&self, path: &Path) -> Option<TenantId> {
         let rest = path.as_ref().strip_prefix(self.root.as_ref())?;
         let (tenant, file) = rest.strip_prefix('/')?.split_once('/')?;
-        (file == self.kind.name).then(|| TenantId::parse(tenant).ok())?
+        (file == self.kind.name).then(|| TenantId::parse_key(tenant))?
     }
 }
 

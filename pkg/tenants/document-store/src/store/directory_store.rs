@@ -58,7 +58,7 @@ impl DirectoryStore {
             progress.fetch_add(1, Ordering::Relaxed);
             let entry = entry.map_err(failed(&self.root))?;
             let name = entry.file_name();
-            let Some(tenant) = name.to_str().and_then(TenantId::from_directory) else {
+            let Some(tenant) = name.to_str().and_then(TenantId::key_from_directory) else {
                 continue;
             };
             let path = entry.path().join(self.kind.name);

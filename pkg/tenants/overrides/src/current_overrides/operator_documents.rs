@@ -1,5 +1,6 @@
-//! Checks and applies the documents of the API for operators.
+//! Checks and applies the documents of the API for operators. In place of a tenant, each function takes the key of a plan.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::overrides::ChangedLayer;
@@ -7,10 +8,11 @@ use model::TenantId;
 use serde_json::Value;
 use settings::{Problem, Problems};
 
-use super::Overrides;
+use super::{Overrides, stored_plans};
 use crate::key_paths::visit_leaves;
 use crate::layer_sources::OverridesSources;
 use crate::layer_stack::deciding_entry;
+use crate::layer_stack::stored_plan::StoredPlan;
 use crate::operator_layer::{OperatorLayer, OperatorRules};
 use crate::snapshot::Snapshot;
 use crate::snapshot::explanation::ExplainedSetting;
@@ -27,6 +29,11 @@ impl Overrides {
         tenant: &TenantId,
         document: &Value,
     ) -> Result<Snapshot, Problems> {
+        if tenant.plan_name().is_some() {
+            let (_, settings) = StoredPlan::split(document.clone());
+            self.0.rules.load_full().check(&settings)?;
+            return Ok(self.with_stored_document(tenant, document.clone()));
+        }
         let layer = self.0.rules.load_full().check(document)?;
         let mut candidate = self.0.snapshot.load().of_tenant(tenant);
         // A plan that was removed must not prevent other changes of the tenants that still have it.
@@ -53,12 +60,13 @@ impl Overrides {
     /// Returns the state that a tenant has with a stored document, which may have become invalid.
     pub fn with_stored_document(&self, tenant: &TenantId, document: Value) -> Snapshot {
         let mut state = self.0.snapshot.load().of_tenant(tenant);
-        load(
-            &mut state,
-            &self.0.rules.load_full(),
-            tenant,
-            Some(document),
-        );
+        let rules = self.0.rules.load_full();
+        if let Some(plan) = tenant.plan_name() {
+            stored_plans::apply(&mut state, &rules, vec![(plan.to_owned(), Some(document))]);
+            state.refresh(tenant);
+        } else {
+            load(&mut state, &rules, tenant, Some(document));
+        }
         state
     }
 
@@ -84,6 +92,9 @@ impl Overrides {
         let mut state = candidate.of_tenant(tenant);
         let now = self.0.snapshot.load().layers.of_tenant(tenant);
         match changed {
+            _ if tenant.plan_name().is_some() => {
+                (state.layers.plans, state.layers.stored_plans) = (now.plans, now.stored_plans);
+            }
             ChangedLayer::Operator => state.layers.by_operator = now.by_operator,
             ChangedLayer::Api => state.layers.by_api = now.by_api,
         }
@@ -92,13 +103,21 @@ impl Overrides {
 
     /// Applies stored documents of operators. `None` removes a tenant's document. An invalid one
     /// shows in [`Overrides::rejected`]. Blocks.
-    pub fn set_operator_documents(&self, documents: Vec<(TenantId, Option<Value>)>) {
+    pub fn set_operator_documents(&self, mut documents: Vec<(TenantId, Option<Value>)>) {
         if documents.is_empty() {
             return;
         }
         self.update(|snapshot| {
             // Loaded under the lock, so that a concurrent `reload_secrets` cannot leave a document with old secrets.
             let rules = self.0.rules.load();
+            let plans = documents.extract_if(.., |(key, _)| key.plan_name().is_some());
+            let plans = plans.filter_map(|(key, it)| Some((key.plan_name()?.to_owned(), it)));
+            let mut plans = Vec::from_iter(plans);
+            plans.retain(|(name, document)| {
+                let before = snapshot.layers.stored_plans.get(name);
+                before.map(|it| it.document(name)) != *document
+            });
+            stored_plans::apply_and_log(snapshot, &rules, plans);
             for (tenant, document) in documents {
                 let before = snapshot.layers.by_operator.get(&tenant);
                 if before.map(|before| &before.document) != document.as_ref() {
@@ -112,12 +131,21 @@ impl Overrides {
     /// Shows a stored document that cannot be read as rejected. The last one stays in force.
     pub fn reject_operator_document(&self, tenant: &TenantId, reason: String) {
         self.update(|snapshot| {
+            let reject = |operator: &mut OperatorLayer| {
+                // `set_operator_documents` skips an equal document. It must not skip a repaired one, which clears the
+                // problem.
+                operator.document = Value::Null;
+                operator.problems = Problem::new("", reason).into();
+            };
+            if let Some(plan) = tenant.plan_name() {
+                let plans = Arc::make_mut(&mut snapshot.layers.stored_plans);
+                return reject(
+                    &mut Arc::make_mut(plans.entry(plan.to_owned()).or_default()).settings,
+                );
+            }
             let stored = &mut snapshot.layers.by_operator;
             let mut operator = Arc::unwrap_or_clone(stored.remove(tenant).unwrap_or_default());
-            // `set_operator_documents` skips an equal document. It must not skip a repaired one, which clears the
-            // problem.
-            operator.document = Value::Null;
-            operator.problems = Problem::new("", reason).into();
+            reject(&mut operator);
             stored.insert(tenant.clone(), Arc::new(operator));
         });
     }
@@ -125,7 +153,7 @@ impl Overrides {
     /// Returns the names of the plans that can be selected, sorted.
     pub fn plans(&self) -> Vec<String> {
         let snapshot = self.0.snapshot.load();
-        let plans = snapshot.rejections.selectable(&snapshot.layers.plans);
+        let plans = snapshot.selectable_plans().into_iter();
         plans.map(str::to_owned).collect()
     }
 
@@ -143,24 +171,23 @@ impl Overrides {
         document: &Value,
     ) -> Vec<String> {
         let snapshot = self.0.snapshot.load();
-        let Some(plan) = snapshot.layers.plans.get(plan) else {
-            return Vec::new();
-        };
         let entry = snapshot.layers.by_tenant.get(tenant);
-        let mut paths = Vec::new();
-        visit_leaves(
-            &plan.node().to_json(),
-            &mut Vec::new(),
-            &mut |keys, value| {
-                let stored = keys.iter().try_fold(document, |block, key| block.get(key));
-                let in_file = || Some(deciding_entry(entry?.node(), keys)?.value().to_json());
-                let stronger = stored.cloned().or_else(in_file);
-                if !value.is_object() && stronger.is_some_and(|stronger| stronger != *value) {
-                    paths.push(keys.join("."));
-                }
-            },
-        );
-        paths
+        let mut paths = BTreeMap::new();
+        for (_, part) in snapshot.layers.of_plan(plan) {
+            visit_leaves(
+                &part.node().to_json(),
+                &mut Vec::new(),
+                &mut |keys, value| {
+                    let stored = keys.iter().try_fold(document, |block, key| block.get(key));
+                    let in_file = || Some(deciding_entry(entry?.node(), keys)?.value().to_json());
+                    let stronger = stored.cloned().or_else(in_file);
+                    let differs = !value.is_object() && stronger.is_some_and(|it| it != *value);
+                    paths.insert(keys.join("."), differs);
+                },
+            );
+        }
+        paths.retain(|_, differs| *differs);
+        paths.into_keys().collect()
     }
 
     /// Returns the names of all secrets, sorted.
@@ -191,6 +218,12 @@ impl Overrides {
         });
         self.update(|snapshot| {
             self.0.rules.store(Arc::clone(&rules));
+            let plans = snapshot.layers.stored_plans.iter();
+            let plans = plans
+                .filter(|(_, it)| rules.secrets.affect(&before.secrets, &it.settings.document));
+            let plans =
+                Vec::from_iter(plans.map(|(name, it)| (name.clone(), Some(it.document(name)))));
+            stored_plans::apply_and_log(snapshot, &rules, plans);
             for (tenant, operator) in snapshot.layers.by_operator.clone().iter() {
                 if rules.secrets.affect(&before.secrets, &operator.document) {
                     load(snapshot, &rules, tenant, Some(operator.document.clone()));
@@ -202,7 +235,7 @@ impl Overrides {
     }
 }
 
-fn load(
+pub(super) fn load(
     snapshot: &mut Snapshot,
     rules: &OperatorRules,
     tenant: &TenantId,

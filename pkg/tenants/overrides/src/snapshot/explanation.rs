@@ -8,6 +8,7 @@ use tenant_config::overrides_document::{OverridesDocument, preset_key, to_public
 
 use crate::key_paths::{self, PROCESSOR, visit_leaves};
 use crate::layer_stack::{LayerName, deciding_entry};
+use crate::operator_layer::OperatorLayer;
 use crate::snapshot::Snapshot;
 
 /// A setting in force, and where it comes from.
@@ -71,7 +72,7 @@ impl Snapshot {
                 stored.unwrap_or_else(|| written_part(value, &entry.value().to_json()))
             });
             let last_valid = source.is_some_and(|(layer, _)| self.is_last_valid(tenant, layer));
-            let in_file = source.filter(|(layer, _)| *layer < LayerName::Operator && !last_valid);
+            let in_file = source.filter(|(layer, _)| !layer.is_stored() && !last_valid);
             let layer = match source {
                 Some((layer, entry)) if !entry.value().is_null() => layer,
                 _ => LayerName::BuiltIn,
@@ -83,7 +84,7 @@ impl Snapshot {
                 layer,
                 place: in_file.map(|(_, entry)| entry.key_place().to_string()),
                 written: written.filter(|written| written != value),
-                plan: plan.filter(|_| layer == LayerName::Plan).map(str::to_owned),
+                plan: plan.filter(|_| layer.is_plan()).map(str::to_owned),
                 last_valid,
                 follows,
             });
@@ -99,13 +100,27 @@ impl Snapshot {
 
     /// Returns a setting of destinations as the operator stored it, with the names of its secrets.
     fn stored_value(&self, tenant: &TenantId, keys: &[&str], layer: LayerName) -> Option<&Value> {
-        let operator = self.layers.by_operator.get(tenant)?;
+        let operator = self.operator_layer(tenant, layer)?;
         // Only a valid document certainly has no secret.
-        let is_shown = layer == LayerName::Operator
-            && keys.get(1)?.starts_with("remote_write")
+        let is_shown = keys.get(1)?.starts_with("remote_write")
             && operator.problems.is_empty()
             && !self.lacks_destinations(Some(tenant));
         value_at(&operator.document, keys).filter(|_| is_shown)
+    }
+
+    /// Returns the stored document behind a layer that operators write through the API.
+    fn operator_layer(&self, tenant: &TenantId, layer: LayerName) -> Option<&OperatorLayer> {
+        let layers = &self.layers;
+        match layer {
+            LayerName::Operator => layers.by_operator.get(tenant).map(AsRef::as_ref),
+            LayerName::StoredPlan => Some(
+                &layers
+                    .stored_plans
+                    .get(layers.plan(Some(tenant))?)?
+                    .settings,
+            ),
+            _ => None,
+        }
     }
 
     fn is_last_valid(&self, tenant: &TenantId, layer: LayerName) -> bool {
@@ -113,7 +128,7 @@ impl Snapshot {
         match layer {
             LayerName::BuiltIn | LayerName::Process | LayerName::Defaults => false,
             LayerName::Api => self.own_problems.contains_key(tenant),
-            LayerName::Operator => (self.layers.by_operator.get(tenant))
+            LayerName::Operator | LayerName::StoredPlan => (self.operator_layer(tenant, layer))
                 .is_some_and(|operator| !operator.problems.is_empty() && !operator.is_partial),
             _ if !rejections.file.is_empty() => true,
             LayerName::Everyone => false,

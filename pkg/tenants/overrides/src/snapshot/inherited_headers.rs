@@ -55,7 +55,7 @@ struct Exposure<'a> {
 pub(crate) fn remove_overridden(headers: &mut RemoteWriteHeaders, layers: &[NamedLayer<'_>]) {
     headers.retain(|name, value| {
         deciding_layer(layers, name).is_none_or(|(layer, block)| {
-            let is_dropped = layer == LayerName::Operator && value.is_empty() && is_key(name);
+            let is_dropped = layer.is_from_operator_api() && value.is_empty() && is_key(name);
             block.get(name).is_some() && !is_dropped
         })
     });
@@ -72,26 +72,29 @@ pub(crate) fn warnings<'a>(
 }
 
 impl Snapshot {
-    /// Rejects the operator's layer of a tenant if inherited headers would reach a server that only this layer
-    /// names. `unchanged` returns the state without the change, whose exposures may continue.
+    /// Rejects a tenant's layers if inherited headers would reach a server that only the API names, for the tenant or
+    /// for its plan. `unchanged` returns the state without the change, whose exposures may continue.
     pub fn check_inherited_headers(
         &self,
         tenant: &TenantId,
         unchanged: impl FnOnce() -> Self,
     ) -> Result<(), Problems> {
         let layers = Vec::from_iter(self.layers.named(Some(tenant)));
-        let Some(operator) = operator_layer(&layers).filter(|layer| !servers(*layer).is_empty())
-        else {
+        let mut from_api = layers.iter().filter(|it| it.0.is_from_operator_api());
+        if from_api.all(|layer| servers(*layer).is_empty()) {
             return Ok(());
-        };
+        }
         let unchanged = unchanged();
         let old_layers = Vec::from_iter(unchanged.layers.named(Some(tenant)));
         if self.lacks_destinations(Some(tenant)) || self.lacks_selected_plan(tenant) {
-            let deciding = |(_, layer): NamedLayer<'_>| {
-                [DESTINATIONS, HEADERS, &["plan"]]
-                    .map(|path| layer.node().get_path(path).map(Node::to_json))
+            let deciding = |layers: &[NamedLayer<'_>]| {
+                [LayerName::StoredPlan, LayerName::Operator].map(|name| {
+                    let node = layers.iter().find(|it| it.0 == name).map(|it| it.1.node());
+                    [DESTINATIONS, HEADERS, &["plan"]]
+                        .map(|path| node?.get_path(path).map(Node::to_json))
+                })
             };
-            return match operator_layer(&old_layers).map(deciding) == Some(deciding(operator)) {
+            return match deciding(&old_layers) == deciding(&layers) {
                 true => Ok(()),
                 false => Err(Problem::new(DESTINATIONS.join("."), UNKNOWN_HEADERS).into()),
             };
@@ -102,7 +105,7 @@ impl Snapshot {
             let origin = &exposure.server.origin;
             let is_old = |header: &Header<'_>| old.iter().any(|old| old.has(origin, header));
             exposure.headers.retain(|header| !is_old(header));
-            if exposure.server.named_by.0 == LayerName::Operator && !exposure.headers.is_empty() {
+            if exposure.server.named_by.0.is_from_operator_api() && !exposure.headers.is_empty() {
                 problems.push(exposure.problem("would receive"));
             }
         }
@@ -117,7 +120,7 @@ impl Snapshot {
         }
         let layers = Vec::from_iter(self.layers.named(Some(tenant)));
         let mut exposed = exposures(&layers, config);
-        exposed.retain(|exposure| exposure.server.named_by.0 == LayerName::Operator);
+        exposed.retain(|exposure| exposure.server.named_by.0.is_from_operator_api());
         let headers = exposed.iter().flat_map(|exposure| &exposure.headers);
         let names = BTreeSet::from_iter(headers.map(|header| header.name.to_owned()));
         config
@@ -125,11 +128,11 @@ impl Snapshot {
             .retain(|name, _| !names.contains(name));
     }
 
-    /// Returns whether the API has selected a plan that this node's file lacks, so that another one applies here.
+    /// Returns whether the API has selected a plan that this node lacks, so that another one applies here.
     fn lacks_selected_plan(&self, tenant: &TenantId) -> bool {
         let operator = self.layers.by_operator.get(tenant);
         let selected = operator.and_then(|operator| operator.layer.as_ref()?.plan.as_deref());
-        selected.is_some_and(|plan| !plan.is_empty() && !self.layers.plans.contains_key(plan))
+        selected.is_some_and(|plan| !plan.is_empty() && !self.layers.has_plan(plan))
     }
 }
 
@@ -146,7 +149,7 @@ impl Exposure<'_> {
         let named = self.headers.iter().map(|header| {
             let source = match header.set_by {
                 LayerName::Everyone => r#""*""#.to_owned(),
-                LayerName::Plan => "the plan".to_owned(),
+                LayerName::Plan | LayerName::StoredPlan => "the plan".to_owned(),
                 LayerName::Tenant => "the tenant's entry".to_owned(),
                 other => other.to_string(),
             };
@@ -162,7 +165,7 @@ impl Exposure<'_> {
             Value::from(Map::from_iter(names.map(|name| (name, value.clone()))))
         };
         let key = HEADERS.join(".");
-        let advice = if self.server.named_by.0 == LayerName::Operator {
+        let advice = if self.server.named_by.0.is_from_operator_api() {
             format!(
                 "only the API names this server. To drop {them}, also set {key} to {}. To send {them} on \
                  purpose, set that to {} with a name from overrides.secrets",
@@ -207,12 +210,20 @@ fn exposures<'a>(layers: &[NamedLayer<'a>], config: &'a TenantConfig) -> Vec<Exp
     // The layers for all tenants are written together. If they name no server, their headers are for the plans'.
     let common = named.first().map_or(LayerName::Plan, |it| it.named_by.0);
     let common = common.clamp(LayerName::Everyone, LayerName::Plan);
+    let of_entry = named.iter().filter(|it| it.named_by.0 == LayerName::Tenant);
+    let of_entry = Vec::from_iter(of_entry.map(|it| it.origin.clone()));
     let mut found = Vec::new();
     for server in named {
         let is_first_naming = in_force.contains(&server.origin);
         in_force.retain(|origin| *origin != server.origin);
         let mut headers = headers.clone();
-        headers.retain(|header| header.set_by.max(common) < server.named_by.0);
+        // A stored plan is weaker than the tenant's entry, but must not get the keys of that file either.
+        let is_foreign =
+            server.named_by.0 == LayerName::StoredPlan && !of_entry.contains(&server.origin);
+        headers.retain(|header| {
+            header.set_by.max(common) < server.named_by.0
+                || (is_foreign && header.set_by == LayerName::Tenant)
+        });
         if is_first_naming && !headers.is_empty() {
             found.push(Exposure { server, headers });
         }

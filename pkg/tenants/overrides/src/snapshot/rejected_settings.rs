@@ -8,11 +8,45 @@ use settings::{Problem, Problems};
 
 use super::Snapshot;
 use crate::layer_stack::LayerName;
+use crate::layer_stack::stored_plan::StoredPlanKind;
 use crate::reload_status::RejectedSetting;
 
 impl Snapshot {
+    /// Returns the names of the plans that the API can select.
+    pub(crate) fn selectable_plans(&self) -> BTreeSet<&str> {
+        let in_file = self.rejections.selectable(&self.layers.plans);
+        let created = self.layers.stored_plans(StoredPlanKind::Created);
+        in_file.chain(created).collect()
+    }
+
+    /// Returns the reason why the API cannot select a plan. The empty name selects none.
     pub(crate) fn plan_problem(&self, name: &str) -> Option<Problem> {
-        self.rejections.plan_problem(&self.layers.plans, name)
+        let message = match self.layers.stored_plans.get(name).map(|it| it.kind) {
+            Some(StoredPlanKind::Created) => return None,
+            _ if name.is_empty() || self.rejections.knows_plan(&self.layers.plans, name) => {
+                return self.rejections.plan_problem(&self.layers.plans, name);
+            }
+            Some(StoredPlanKind::Deleted) => format!(
+                r#"the plan {name:?} was deleted; restore it with "spanmillctl plans rollback", or select another"#
+            ),
+            _ => match settings::closest_name(name, &Vec::from_iter(self.selectable_plans())) {
+                Some(closest) => format!("there is no plan {name:?}; did you mean {closest:?}?"),
+                None => format!(
+                    r#"there is no plan {name:?}; add it to the runtime file or with "spanmillctl plans create", or select another"#
+                ),
+            },
+        };
+        Some(Problem::new("plan", message))
+    }
+
+    /// Returns the stored plans that are invalid and not deleted, with their problems.
+    pub(crate) fn invalid_plans(&self) -> impl Iterator<Item = (&String, &Problems)> {
+        let plans = self.layers.stored_plans.iter();
+        plans
+            .filter(|(_, it)| {
+                it.kind != StoredPlanKind::Deleted && !it.settings.problems.is_empty()
+            })
+            .map(|(name, it)| (name, &it.settings.problems))
     }
 
     /// Returns the problems of the operator's stored document for a tenant.
@@ -36,8 +70,10 @@ impl Snapshot {
             problems.filter(|it| !it.is_empty()).count()
         };
         let stored = &self.layers.by_operator;
-        // Plans change only with the runtime file, which replaces the rejections.
-        self.invalid_documents = if Arc::ptr_eq(&self.rejections, &before.rejections) {
+        // The plans of the runtime file change only together with the rejections.
+        let has_same_plans = Arc::ptr_eq(&self.rejections, &before.rejections)
+            && Arc::ptr_eq(&self.layers.stored_plans, &before.layers.stored_plans);
+        self.invalid_documents = if has_same_plans {
             let changed = stored.changed(&before.layers.by_operator);
             (before.invalid_documents + count(self, &changed))
                 .saturating_sub(count(before, &changed))
@@ -76,6 +112,16 @@ impl Snapshot {
                 if is_wanted(tenant) {
                     add(LayerName::Tenant, Some(tenant), None, problems);
                 }
+            }
+        }
+        for (plan, problems) in self.invalid_plans() {
+            if only.is_none() || self.layers.plan(only) == Some(plan.as_str()) {
+                let mut named = Problems::new();
+                named.extend(problems.iter().map(|it| {
+                    let path = format!("plans.{plan}.{}", it.path);
+                    Problem::new(path.trim_end_matches('.'), &it.message)
+                }));
+                add(LayerName::StoredPlan, None, Some(plan), &named);
             }
         }
         let stored = match only {

@@ -97,17 +97,16 @@ impl Warnings {
         }
         found.extend(everyone.conflicts(&snapshot.default));
         found.extend(everyone.sent_metrics(LayerName::BuiltIn..LayerName::Plan, &snapshot.default));
-        let plans = stack.plans.iter();
-        for (name, layer) in
-            plans.filter(|(name, _)| !snapshot.rejections.removed_plans.contains(*name))
-        {
-            let layer = (LayerName::Plan, layer.as_ref());
+        for name in snapshot.selectable_plans() {
+            let parts = stack.of_plan(name);
             let plan = Subject {
                 tenant: None,
                 plan: Some(name),
-                layers: [base.as_slice(), &[layer]].concat(),
+                layers: [base.as_slice(), &parts].concat(),
             };
-            found.extend(plan.in_layer(layer, &base));
+            for layer in parts {
+                found.extend(plan.in_layer(layer, &plan.below(layer.0)));
+            }
             let config = merged(&plan.layers)?.into();
             found.extend(plan.headers(&config));
             found.extend(plan.sent_metrics(LayerName::Plan.., &config));
@@ -200,8 +199,8 @@ impl Snapshot {
             found.extend(about_id.map(|problem| subject.warning((name, layer), problem)));
             let mut below = subject.below(name);
             if let Some(plan) = self.layers.deselected_plan(tenant, (name, layer)) {
-                below.retain(|(name, _)| *name != LayerName::Plan);
-                below.push((LayerName::Plan, plan));
+                below.retain(|(name, _)| !name.is_plan());
+                below.extend(plan);
                 below.sort_by_key(|(name, _)| *name);
             }
             found.extend(subject.in_layer((name, layer), &below));
@@ -402,11 +401,13 @@ impl<'a> Subject<'a> {
     /// Converts a problem whose path starts at a layer.
     fn warning(&self, (name, layer): NamedLayer<'_>, problem: Problem) -> SettingWarning {
         let tenant = self.tenant.filter(|_| name >= LayerName::Tenant);
-        let plan = self.plan.filter(|_| name == LayerName::Plan);
+        let plan = self.plan.filter(|_| name.is_plan());
         let above = match name {
             LayerName::Defaults => "overrides.defaults".to_owned(),
             LayerName::Everyone => format!("overrides.{ALL_TENANTS}"),
-            LayerName::Plan => format!("plans.{}", plan.unwrap_or_default()),
+            LayerName::Plan | LayerName::StoredPlan => {
+                format!("plans.{}", plan.unwrap_or_default())
+            }
             LayerName::Tenant => format!("overrides.{}", tenant.map_or("", TenantId::as_str)),
             LayerName::BuiltIn | LayerName::Process | LayerName::Operator | LayerName::Api => {
                 String::new()
@@ -424,7 +425,7 @@ impl<'a> Subject<'a> {
             plan: plan.map(str::to_owned),
             layer: name,
             path: Vec::from_iter(parts.filter(|part| !part.is_empty())).join("."),
-            place: (name < LayerName::Operator).then(|| place.to_string()),
+            place: (!name.is_stored()).then(|| place.to_string()),
             message: problem.message,
             below_plan: None,
         }

@@ -54,7 +54,7 @@ impl ChangeNotice {
         // A lower number means that the notice was lost, so any write can be missing.
         let writes = self.writes.checked_sub(before.writes).unwrap_or(usize::MAX);
         let ids = self.tenants.iter().take(writes);
-        let tenants: Vec<_> = ids.filter_map(|id| TenantId::parse(id).ok()).collect();
+        let tenants: Vec<_> = ids.filter_map(|id| TenantId::parse_key(id)).collect();
         let are_all = tenants.len() == writes;
         (tenants, are_all)
     }

@@ -103,7 +103,7 @@ impl Head {
 
 impl Entry {
     pub(super) fn tenant(&self) -> Option<TenantId> {
-        TenantId::from_directory(match self {
+        TenantId::key_from_directory(match self {
             Self::Valid(document) => &document.tenant,
             Self::Invalid(tenant) | Self::Removed(tenant) => tenant,
         })

@@ -60,7 +60,7 @@ impl<L: StoredLayer> Follower<L> {
         let mut open = Vec::new();
         for intent in &head.log {
             let since = before.get(&intent.id).copied().unwrap_or(Some(now));
-            let running = since.zip(TenantId::parse(&intent.tenant).ok());
+            let running = since.zip(TenantId::parse_key(&intent.tenant));
             state
                 .intents
                 .insert(intent.id, running.as_ref().map(|it| it.0));

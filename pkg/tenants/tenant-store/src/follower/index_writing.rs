@@ -120,7 +120,7 @@ impl<L: StoredLayer> Follower<L> {
         tenants.extend(
             ended
                 .iter()
-                .filter_map(|it| TenantId::parse(&it.tenant).ok()),
+                .filter_map(|it| TenantId::parse_key(&it.tenant)),
         );
         let is_snapshot = state.wants_snapshot
             || head.snapshot.is_none()

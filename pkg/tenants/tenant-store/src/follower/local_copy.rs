@@ -159,7 +159,7 @@ impl<L: StoredLayer> Follower<L> {
             return;
         }
         let newer = documents.into_iter().filter_map(|other| {
-            let tenant = TenantId::from_directory(&other.tenant)?;
+            let tenant = TenantId::key_from_directory(&other.tenant)?;
             let own = known.feed.get(&tenant);
             if own.is_some_and(|own| !Self::is_newer(&other, own)) {
                 return None;
@@ -186,7 +186,7 @@ impl<L: StoredLayer> Follower<L> {
 
     pub(super) fn update_from(document: CopiedDocument) -> Option<Update<L::Document>> {
         Some(Update {
-            tenant: TenantId::from_directory(&document.tenant)?,
+            tenant: TenantId::key_from_directory(&document.tenant)?,
             tag: document.tag,
             sequence: 0,
             seen_ms: document.seen_ms,

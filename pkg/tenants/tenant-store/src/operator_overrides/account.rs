@@ -68,6 +68,9 @@ impl OperatorOverrides {
     ) -> Result<AccountResponse, UserOverridesError> {
         let _write_lock = self.write_locks.lock(tenant).await?;
         self.follower().store.check_shared()?;
+        if let AccountChange::Create(request) = change {
+            Box::pin(self.catch_up(tenant, request.plan.as_deref())).await?;
+        }
         // All attempts share the id, so that a later one recognizes the write of an earlier one. So does a
         // request that repeats its `request_id`. The other changes are harmless to repeat, and must not be skipped.
         let request_id = request_id.filter(|_| change.issues_token());

@@ -37,7 +37,7 @@ pub struct ImportPlan {
 }
 
 impl OperatorOverrides {
-    /// Lists the tenants that have anything in the store. Cancel-safe.
+    /// Lists the tenants and plans that have anything in the store. Cancel-safe.
     ///
     /// # Errors
     ///
@@ -93,6 +93,19 @@ impl OperatorOverrides {
     ) -> Result<ImportPlan, UserOverridesError> {
         let (backup, saved) = read_part(part)?;
         let mut plan = ImportPlan::default();
+        if tenant.plan_name().is_some() {
+            if backup.account.is_some()
+                || backup.version(ChangedLayer::Api) > 0
+                || saved.last_ms() > 0
+            {
+                return Err(invalid("content", "is that of a tenant; export it again"));
+            }
+            Box::pin(self.catch_up(tenant, None)).await?;
+        } else {
+            for selected in backup.settings.selected_plans() {
+                Box::pin(self.catch_up(tenant, Some(selected))).await?;
+            }
+        }
         let mut warn = |text: &str| plan.response.warnings.push(text.to_owned());
         if known.last_ms() > saved.last_ms() {
             warn(
@@ -240,11 +253,29 @@ impl OperatorOverrides {
                 settings: merged.current(layer),
                 ..Entry::default()
             };
+            let check = || {
+                validate(&self.overrides, tenant, entry.clone(), present.clone())?;
+                self.check_plan(tenant, &present, &entry.settings, false)
+            };
             if entry.settings != present
-                && let Err(error) = validate(&self.overrides, tenant, entry, present)
+                && let Err(error) = check()
             {
                 scheduler::checkpoint()?;
-                plan.response.invalid_settings.push(error.to_string());
+                if matches!(&error, UserOverridesError::Invalid(it) if it.iter().any(|it| it.path == "plan"))
+                {
+                    let plans = self.overrides.plans();
+                    let missing = entry.settings.selected_plans().map(str::to_owned);
+                    plan.response
+                        .missing_plans
+                        .extend(missing.filter(|it| !plans.contains(it)));
+                }
+                if let UserOverridesError::PlanInUse(tenants) = error {
+                    plan.response.warnings.push(format!(
+                        "The backup has this plan as deleted. It stays, because it is in use by {tenants}."
+                    ));
+                } else {
+                    plan.response.invalid_settings.push(error.to_string());
+                }
                 match layer {
                     ChangedLayer::Operator => plan.settings = None,
                     ChangedLayer::Api => backup.remove_own_settings(),

@@ -20,7 +20,7 @@ use settings::{Problem, duration};
 use tenant_config::TenantConfig;
 
 use super::list_edits::ListEdits;
-use super::{DryRun, OperatorChange, in_force};
+use super::{DryRun, OperatorChange, in_force, plans};
 use crate::attribution::Action;
 use crate::error::invalid;
 use crate::record::timed_settings::{Edit, TimedSettings};
@@ -40,6 +40,9 @@ const TEXT_BLOCKS: [&str; 3] = ["external_labels", "headers", "remote_write_head
 pub struct ProposedLayer {
     layer: ChangedLayer,
     settings: Map<String, Value>,
+    /// The plan, if these are its settings and not those of the tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    plan: Option<String>,
 }
 
 /// A valid change that is not stored yet.
@@ -52,8 +55,9 @@ pub(super) struct Proposal {
 }
 
 impl ProposedLayer {
-    pub(super) fn of(entry: &Entry) -> Self {
+    pub(super) fn of(key: &TenantId, entry: &Entry) -> Self {
         Self {
+            plan: key.plan_name().map(str::to_owned),
             layer: entry.layer,
             settings: entry.settings.merged(),
         }
@@ -69,6 +73,11 @@ impl ProposedLayer {
         overrides: &Overrides,
         tenant: &TenantId,
     ) -> Result<Arc<TenantConfig>, UserOverridesError> {
+        if let Some(plan) = &self.plan {
+            let document = Value::from(self.settings.clone());
+            check_size(&document).map_err(UserOverridesError::Invalid)?;
+            return Ok(overrides.with_plan_document(tenant, plan, document));
+        }
         Ok(Arc::clone(
             self.state(overrides, tenant)?.for_tenant(tenant),
         ))
@@ -107,6 +116,7 @@ impl DryRun {
     ) -> Result<Self, UserOverridesError> {
         let layer = ProposedLayer {
             layer: ChangedLayer::Api,
+            plan: None,
             settings: document.as_json().as_object().cloned().unwrap_or_default(),
         };
         let state = layer.state(overrides, tenant)?;
@@ -148,9 +158,12 @@ impl Proposal {
         let named = name.as_deref().and_then(|name| record.named(name));
         let mut has_new_label = name.is_some() && named.is_none();
         let mut list_edits = None;
-        let entry = match change {
-            OperatorChange::Patch(request) | OperatorChange::Replace(request) => {
-                let is_replacement = matches!(change, OperatorChange::Replace(_));
+        let mut entry = match change {
+            OperatorChange::Patch(request)
+            | OperatorChange::Replace(request)
+            | OperatorChange::CreatePlan(request)
+            | OperatorChange::DeletePlan(request) => {
+                let is_replacement = !matches!(change, OperatorChange::Patch(_));
                 if is_replacement && !(request.add.is_empty() && request.remove.is_empty()) {
                     return Err(invalid(
                         "add",
@@ -159,6 +172,15 @@ impl Proposal {
                 }
                 let mut edits = edits_of(&request.settings)?;
                 let earlier = named.filter(|_| !request.extends);
+                let is_repeated = earlier.is_some();
+                edits.extend(plans::existence(
+                    overrides,
+                    tenant,
+                    record,
+                    change,
+                    request,
+                    is_repeated,
+                )?);
                 let base = earlier.map_or(&record.settings, |it| &it.settings);
                 let items = [
                     (edits_of(&request.remove)?, false),
@@ -207,6 +229,7 @@ impl Proposal {
                 }
             }
         };
+        plans::complete_entry(overrides, tenant, &mut entry)?;
         let current = record.current(entry.layer);
         let is_needed = has_new_label || entry.settings != current;
         let changes = difference(&current, &entry.settings);
@@ -367,7 +390,7 @@ pub(super) fn validate(
         return Err(invalid("expires_in", message));
     }
     let check = |entry: &Entry, unchanged: &TimedSettings| {
-        let state = ProposedLayer::of(entry).state(overrides, tenant)?;
+        let state = ProposedLayer::of(tenant, entry).state(overrides, tenant)?;
         if entry.layer == ChangedLayer::Operator {
             let unchanged = || overrides.with_stored_document(tenant, unchanged.merged().into());
             let checked = state.check_inherited_headers(tenant, unchanged);
@@ -402,6 +425,7 @@ fn setting_warnings(
     state: &Snapshot,
 ) -> Vec<String> {
     let layer = match layer {
+        ChangedLayer::Operator if tenant.plan_name().is_some() => LayerName::StoredPlan,
         ChangedLayer::Operator => LayerName::Operator,
         ChangedLayer::Api => LayerName::Api,
     };
@@ -459,7 +483,9 @@ fn ineffective_plan(
             .after
             .as_ref()
     };
-    let plan = new_value("plan")?.as_str()?;
+    let plan = new_value("plan")
+        .filter(|_| tenant.plan_name().is_none())?
+        .as_str()?;
     let mut paths = overrides.overridden_in_plan(tenant, plan, &entry.settings.merged().into());
     paths.retain(|path| new_value(path).is_none());
     (!paths.is_empty()).then(|| {

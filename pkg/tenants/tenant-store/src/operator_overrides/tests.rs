@@ -22,6 +22,7 @@ mod local_copies;
 mod named_changes;
 mod older_store;
 mod own_tokens;
+mod plans;
 
 const HOUR_NANOS: u64 = 3_600_000_000_000;
 

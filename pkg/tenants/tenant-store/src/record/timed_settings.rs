@@ -50,6 +50,20 @@ impl TimedSettings {
         document
     }
 
+    /// Returns whether these are the settings of a plan that exists without the runtime file. Its existence is a
+    /// setting, so that history, undo and backups cover it.
+    pub(crate) fn creates_plan(&self) -> bool {
+        self.permanent.contains_key("plan")
+    }
+
+    /// Returns the plans that a tenant's settings select, now or after an expiry.
+    pub(crate) fn selected_plans(&self) -> impl Iterator<Item = &str> {
+        let temporary = self.temporary_edits().filter(|it| it.keys == ["plan"]);
+        let values = temporary.map(|it| &it.value);
+        let values = self.permanent.get("plan").into_iter().chain(values);
+        values.filter_map(Value::as_str)
+    }
+
     /// Removes and returns the first change to expire, if it has expired at a time.
     pub(crate) fn pop_expired(&mut self, now_ms: i64) -> Option<TemporaryChange> {
         let times = self.temporary.iter().map(|change| change.expires_ms);

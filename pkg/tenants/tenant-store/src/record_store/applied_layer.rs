@@ -47,6 +47,7 @@ pub(crate) struct AppliedLayer {
 pub(crate) struct AppliedRecord {
     settings: TimedSettings,
     account: Option<Account>,
+    deleted_plan: Option<Value>,
     #[serde(default)]
     history: Vec<EntryTime>,
 }
@@ -59,6 +60,8 @@ struct AbridgedRecord {
     nonce: Option<u64>,
     settings: Box<RawValue>,
     account: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted_plan: Option<Box<RawValue>>,
     #[serde(default)]
     history: Vec<EntryTime>,
 }
@@ -105,6 +108,17 @@ impl AppliedLayer {
             overrides: dependencies.overrides.clone(),
             expiring: Mutex::default(),
         }
+    }
+
+    /// Returns the documents that tenants will have after each of their expiries.
+    pub(crate) fn later_documents(&self) -> Vec<(TenantId, Value)> {
+        let (expiring, mut documents) = (self.expiring.lock().clone(), Vec::new());
+        for (tenant, mut settings) in expiring {
+            while tenant.plan_name().is_none() && settings.pop_expired(i64::MAX).is_some() {
+                documents.push((tenant.clone(), settings.merged().into()));
+            }
+        }
+        documents
     }
 
     /// Ends the changes that have expired. Blocks.
@@ -189,6 +203,7 @@ impl StoredLayer for AppliedLayer {
             let AppliedRecord {
                 mut settings,
                 mut account,
+                deleted_plan,
                 ..
             } = record.unwrap_or_default();
             let in_force = || self.accounts.get(&tenant);
@@ -201,7 +216,9 @@ impl StoredLayer for AppliedLayer {
             settings.expire(now_ms);
             merged.push((
                 tenant.clone(),
-                has_settings.then(|| settings.merged().into()),
+                has_settings
+                    .then(|| settings.merged().into())
+                    .or(deleted_plan),
             ));
             if settings.temporary.is_empty() {
                 expiring.remove(&tenant);

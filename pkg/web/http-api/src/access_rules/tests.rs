@@ -55,6 +55,13 @@ const ROUTES: &str = "
     Api              staff         operator      /api/v1/tenants/{tenant}/overrides/history
     Api              staff         operator      /api/v1/tenants/{tenant}/overrides/rollback
     Api              staff         operator      /api/v1/tenants/{tenant}/overrides/undo
+    Api              staff         operator      /api/v1/plans
+    Api              staff         operator      /api/v1/plans/{plan}/overrides
+    Api              staff         operator      /api/v1/plans/{plan}/overrides/history
+    Api              staff         operator      /api/v1/plans/{plan}/create
+    Api              staff         operator      /api/v1/plans/{plan}/delete
+    Api              staff         operator      /api/v1/plans/{plan}/overrides/rollback
+    Api              staff         operator      /api/v1/plans/{plan}/overrides/undo
     Api              path-status   operator      /api/v1/tenants/{tenant}
     Api              path-status   operator      /api/v1/tenants/{tenant}/cardinality
     Api              path-status   operator      /api/v1/tenants/{tenant}/settings

@@ -24,8 +24,9 @@ const SPAN_AREAS: [&str; 8] = [
 ];
 
 /// The paths below which staff may read, and only administrators may use other methods.
-const STAFF_AREAS: [&str; 8] = [
+const STAFF_AREAS: [&str; 9] = [
     "/api/v1/tenants",
+    "/api/v1/plans",
     "/api/v1/cluster",
     "/api/v1/attention",
     "/api/v1/kafka",

@@ -95,6 +95,8 @@ fn parameters(operation: &Operation, access: &RequiredAccess) -> Vec<Value> {
     let mut parameters = Vec::new();
     if operation.path.contains("{tenant}") {
         parameters.push(parameter("tenant", "path", true, text("The tenant.")));
+    } else if operation.path.contains("{plan}") {
+        parameters.push(parameter("plan", "path", true, text("The plan.")));
     } else if matches!(
         access,
         RequiredAccess::Tenant(_) | RequiredAccess::OptionalTenant(_)

@@ -10,6 +10,7 @@ use api::billing::Bill;
 use api::tenants::{MissingNode, TenantResponse};
 use model::TenantId;
 use server::Authentication;
+use tenant_store::StoredLayers;
 
 use super::{ListQuery, Scope, Tenants, billing};
 use crate::attention::merge_items;
@@ -67,6 +68,14 @@ impl Tenants {
             .is_some_and(|it| it.accounts().has(tenant))
     }
 
+    /// Returns the nodes that do not know stored plans. A node that counts as dead may only be cut off.
+    pub(crate) fn nodes_without_plans(&self) -> Vec<String> {
+        let members = self.cluster.as_ref().map(|it| it.ring.members());
+        let members = members.iter().flat_map(|it| it.iter());
+        let old = members.filter(|it| StoredLayers::is_notice_of_old_node(&it.change_notice));
+        old.map(|it| it.member.id.to_string()).collect()
+    }
+
     pub(crate) fn is_alive(&self, node: &str) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| {
             let members = cluster.ring.members();
@@ -97,6 +106,9 @@ impl Tenants {
 
     /// Returns the warning for a change of a tenant that is unknown or deleted.
     pub(crate) async fn change_warning(&self, tenant: &TenantId) -> Option<String> {
+        if tenant.plan_name().is_some() {
+            return None;
+        }
         if self.state(tenant) == TenantState::Deleted {
             return Some(format!(
                 "The tenant {tenant} was deleted. Its requests are rejected until it is allowed again."

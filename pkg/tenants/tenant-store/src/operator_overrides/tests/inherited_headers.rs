@@ -24,7 +24,7 @@ overrides:
 
 const ENTRY: &str = "  acme: {metrics_generator: {remote_write_headers: {x-key: file-of-entry}}}";
 
-async fn start(storage: &Path, file: &str) -> Process {
+pub(super) async fn start(storage: &Path, file: &str) -> Process {
     let path = storage.join("runtime.yaml");
     fs::write(&path, file).unwrap();
     let secret = |(name, value): (&str, &str)| {
@@ -45,32 +45,36 @@ async fn start(storage: &Path, file: &str) -> Process {
     started.unwrap()
 }
 
-fn generator(settings: Value) -> Value {
+pub(super) fn generator(settings: Value) -> Value {
     json!({"metrics_generator": settings})
 }
 
-fn to(url: &str) -> Value {
+pub(super) fn to(url: &str) -> Value {
     generator(json!({"remote_write": [{"url": url}]}))
 }
 
-fn headers(headers: Value) -> Value {
+pub(super) fn headers(headers: Value) -> Value {
     generator(json!({"remote_write_headers": headers}))
 }
 
-fn request(settings: &Value, hours: Option<u64>) -> ChangeRequest {
+pub(super) fn request(settings: &Value, hours: Option<u64>) -> ChangeRequest {
     let expires_in = hours.map(|hours| format!("{hours}h"));
     from_value(json!({"settings": settings, "expires_in": expires_in})).unwrap()
 }
 
 impl Process {
     /// Returns the warnings, or the text of the rejection.
-    async fn patch(&self, settings: Value, hours: Option<u64>) -> Result<Vec<String>, String> {
+    pub(super) async fn patch(
+        &self,
+        settings: Value,
+        hours: Option<u64>,
+    ) -> Result<Vec<String>, String> {
         let change = OperatorChange::Patch(request(&settings, hours));
         let response = self.change(change).await;
         Ok(response.map_err(|error| error.to_string())?.warnings)
     }
 
-    fn sent_headers(&self) -> String {
+    pub(super) fn sent_headers(&self) -> String {
         let config = self.overrides.for_tenant(&acme());
         let headers = config.remote_write_headers.iter();
         Vec::from_iter(headers.map(|(name, value)| format!("{name}={}", value.expose()))).join(" ")

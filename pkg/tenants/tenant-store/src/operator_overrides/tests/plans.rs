@@ -1,0 +1,406 @@
+//! Plans in the store.
+
+use api::backup::BackupPart;
+use overrides::LayerName;
+
+use super::inherited_headers::{generator, headers, request, start, to};
+use super::*;
+use crate::Tombstone;
+
+const NO_PLANS: &str = "overrides: {}";
+
+fn key(plan: &str) -> TenantId {
+    TenantId::of_plan(plan).unwrap()
+}
+
+fn named(settings: &Value, name: &str) -> ChangeRequest {
+    ChangeRequest {
+        name: Some(name.to_owned()),
+        ..request(settings, None)
+    }
+}
+
+fn undo(name: &str) -> OperatorChange {
+    OperatorChange::Undo(UndoRequest {
+        name: name.to_owned(),
+        ..UndoRequest::default()
+    })
+}
+
+fn deletion() -> OperatorChange {
+    OperatorChange::DeletePlan(named(&json!({}), "tidy"))
+}
+
+fn rollback(version: Option<u64>) -> OperatorChange {
+    OperatorChange::Rollback(RollbackRequest {
+        version,
+        ..RollbackRequest::default()
+    })
+}
+
+fn limit(value: u64) -> Value {
+    generator(series(value))
+}
+
+impl Process {
+    async fn change_plan(&self, change: OperatorChange) -> Result<ChangeResponse, String> {
+        let changed = self
+            .api
+            .change(&key("pro"), &change, None, Attribution::default())
+            .await;
+        changed.map_err(|error| error.to_string())
+    }
+
+    async fn create_plan(&self, settings: Value) -> Result<ChangeResponse, String> {
+        self.change_plan(OperatorChange::CreatePlan(named(&settings, "new")))
+            .await
+    }
+
+    async fn patch_plan(
+        &self,
+        settings: Value,
+        hours: Option<u64>,
+    ) -> Result<ChangeResponse, String> {
+        self.change_plan(OperatorChange::Patch(request(&settings, hours)))
+            .await
+    }
+
+    async fn select(&self, plan: &str) {
+        self.patch(json!({"plan": plan}), None).await.unwrap();
+    }
+
+    fn limit(&self) -> u64 {
+        self.overrides.for_tenant(&acme()).max_active_series
+    }
+
+    /// Returns the record of a change that has passed its checks, and is not written yet.
+    async fn checked(&self, key: &TenantId, change: OperatorChange) -> Loaded {
+        let mut loaded = self.api.records.load(key).await.unwrap();
+        let entry = self.api.propose(key, &loaded, &change, None).unwrap().entry;
+        let id = change.entry_id(1).unwrap();
+        loaded.record.push(Entry { id, ..entry });
+        loaded
+    }
+}
+
+#[tokio::test]
+async fn plan_has_the_preview_expiry_and_undo_of_a_tenant() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = start(storage.path(), NO_PLANS).await;
+    assert!(
+        process
+            .patch_plan(limit(1), None)
+            .await
+            .unwrap_err()
+            .contains("no plan")
+    );
+    assert!(process.create_plan(limit(100)).await.unwrap().stored);
+    assert!(!process.create_plan(limit(100)).await.unwrap().stored);
+    let again = OperatorChange::CreatePlan(request(&limit(1), None));
+    assert!(
+        process
+            .change_plan(again)
+            .await
+            .unwrap_err()
+            .contains("exists already")
+    );
+    process.select("pro").await;
+    assert_eq!(
+        (process.limit(), process.overrides.tenants()),
+        (100, vec![acme()])
+    );
+
+    let raise = OperatorChange::Patch(named(&limit(200), "raise"));
+    let preview = process
+        .api
+        .dry_run(&key("pro"), &raise, None)
+        .await
+        .unwrap();
+    assert_eq!(
+        json!(preview.response.in_force),
+        json!([{"path": "metrics_generator.max_active_series", "before": 100, "after": 200}])
+    );
+    assert_eq!(preview.response.plan.unwrap().tenants, 1);
+    let config = preview.layer.config(&process.overrides, &acme()).unwrap();
+    assert_eq!((config.max_active_series, process.limit()), (200, 100));
+
+    process.change_plan(raise).await.unwrap();
+    process.patch_plan(limit(300), Some(2)).await.unwrap();
+    assert_eq!([process.limits_at(1).0, process.limits_at(2).0], [300, 200]);
+    process.change_plan(undo("raise")).await.unwrap();
+    assert_eq!(process.limit(), 100);
+    assert_eq!(
+        Value::from(process.api.read(&key("pro")).await.unwrap().0.settings),
+        limit(100)
+    );
+}
+
+#[tokio::test]
+async fn no_change_removes_a_plan_that_a_tenant_has_or_gets_back() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = start(storage.path(), NO_PLANS).await;
+    process.create_plan(limit(100)).await.unwrap();
+    process
+        .patch_plan(generator(json!({"max_active_entities": 5})), None)
+        .await
+        .unwrap();
+    // The other node has not seen the tenant.
+    let other = start(storage.path(), NO_PLANS).await;
+    process.select("pro").await;
+    for hours in [None, Some(2)] {
+        if hours.is_some() {
+            process.patch(json!({"plan": ""}), hours).await.unwrap();
+        }
+        for removal in [deletion(), undo("new"), rollback(Some(0))] {
+            let error = other.change_plan(removal).await.unwrap_err();
+            assert!(error.contains("in use by acme"), "{error}");
+        }
+    }
+    assert_eq!(process.api.read(&key("pro")).await.unwrap().0.version, 2);
+    process.select("").await;
+    other.change_plan(undo("new")).await.unwrap();
+    assert_eq!(other.api.plans().former, ["pro"]);
+    assert!(
+        other
+            .api
+            .read(&key("pro"))
+            .await
+            .unwrap()
+            .0
+            .settings
+            .is_empty()
+    );
+    let error = process
+        .patch(json!({"plan": "pro"}), None)
+        .await
+        .unwrap_err();
+    assert!(error.contains("was deleted"), "{error}");
+    other.change_plan(rollback(None)).await.unwrap();
+    process.select("pro").await;
+    assert_eq!(process.limits_at(0), (100, 5));
+}
+
+#[tokio::test]
+async fn plan_survives_the_race_of_its_deletion_with_a_tenant_in_either_order() {
+    for is_deletion_first in [true, false] {
+        let storage = tempfile::tempdir().unwrap();
+        let deleter = start(storage.path(), NO_PLANS).await;
+        deleter.create_plan(limit(100)).await.unwrap();
+        let mover = start(storage.path(), NO_PLANS).await;
+        let removal = deleter.checked(&key("pro"), deletion()).await;
+        let selection = OperatorChange::Patch(request(&json!({"plan": "pro"}), None));
+        let selection = mover.checked(&acme(), selection).await;
+        if is_deletion_first {
+            assert!(deleter.api.commit(&key("pro"), removal).await.unwrap());
+            assert!(mover.api.commit(&acme(), selection).await.unwrap());
+        } else {
+            assert!(mover.api.commit(&acme(), selection).await.unwrap());
+            let result = deleter.api.commit(&key("pro"), removal).await;
+            assert!(matches!(result, Err(UserOverridesError::PlanInUse(_))));
+        }
+        let restarted = start(storage.path(), NO_PLANS).await;
+        assert_eq!(
+            (restarted.overrides.plans(), restarted.limit()),
+            (vec!["pro".to_owned()], 100)
+        );
+        // The deletion that was taken back does not make this one a repetition.
+        restarted.select("").await;
+        assert!(restarted.change_plan(deletion()).await.unwrap().stored);
+    }
+}
+
+#[tokio::test]
+async fn tenant_keeps_the_settings_of_a_deleted_plan_after_a_crash_and_without_the_store() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = start(storage.path(), NO_PLANS).await;
+    process.create_plan(limit(100)).await.unwrap();
+    let removal = process.checked(&key("pro"), deletion()).await;
+    process.select("pro").await;
+    process
+        .api
+        .records
+        .publish(&key("pro"), removal)
+        .await
+        .unwrap();
+    process.api.follower().save();
+    let store = storage.path().join("overrides");
+    fs::remove_dir_all(&store).unwrap();
+    fs::write(&store, "not a directory").unwrap();
+    let restarted = start(storage.path(), NO_PLANS).await;
+    assert!(!restarted.layers.has_read_store());
+    assert_eq!(restarted.limit(), 100);
+    let rejected = restarted.overrides.rejected(Some(&acme()));
+    assert!(rejected[0].reason.contains("was deleted"), "{rejected:?}");
+}
+
+#[tokio::test]
+async fn values_of_the_api_lie_on_top_of_a_plan_of_the_file() {
+    let storage = tempfile::tempdir().unwrap();
+    let file = "{plans: {pro: {metrics_generator: {max_active_series: 5, max_active_entities: 6}}}, overrides: {'*': {plan: pro}}}";
+    let process = start(storage.path(), file).await;
+    let plan = process
+        .patch_plan(limit(100), None)
+        .await
+        .unwrap()
+        .plan
+        .unwrap();
+    assert_eq!(
+        (plan.in_file, plan.in_api, plan.is_default),
+        (true, false, true)
+    );
+    assert_eq!(process.limits_at(0), (100, 6));
+    let explained = process.overrides.explain(&acme()).unwrap();
+    let setting = explained
+        .iter()
+        .find(|it| it.value == 100 && it.layer == LayerName::StoredPlan)
+        .unwrap();
+    assert_eq!(
+        (
+            setting.plan.as_deref(),
+            &setting.place,
+            setting.layer.to_string()
+        ),
+        (Some("pro"), &None, "plan".to_owned())
+    );
+    let error = process.change_plan(deletion()).await.unwrap_err();
+    assert!(error.contains(r#"in use by the entry "*""#), "{error}");
+    process.change_plan(rollback(Some(0))).await.unwrap();
+    assert_eq!(process.limits_at(0), (5, 6));
+}
+
+#[tokio::test]
+async fn plan_obeys_the_rules_for_secrets_and_files() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = start(storage.path(), NO_PLANS).await;
+    let destination = |key: &str| {
+        generator(
+            json!({"remote_write": [{"url": "https://a", "authorization": {key: "/canary"}}]}),
+        )
+    };
+    for (settings, path) in [
+        (headers(json!({"Authorization": "canary"})), "Authorization"),
+        (destination("credentials"), "credentials"),
+        (destination("credentials_file"), "credentials_file"),
+        (json!({"plan": "other"}), "cannot be set in a plan"),
+    ] {
+        let error = process.create_plan(settings).await.unwrap_err();
+        assert!(error.contains(path) && !error.contains("canary"), "{error}");
+    }
+    process
+        .create_plan(headers(json!({"Authorization": {"secret": "key"}})))
+        .await
+        .unwrap();
+    process.select("pro").await;
+    assert_eq!(process.sent_headers(), "Authorization=named");
+    let error = process.patch(to("https://theirs"), None).await.unwrap_err();
+    assert!(error.contains("Authorization from the plan"), "{error}");
+}
+
+#[tokio::test]
+async fn server_of_a_plan_gets_no_header_of_any_file() {
+    let storage = tempfile::tempdir().unwrap();
+    let file = "overrides:
+      '*': {metrics_generator: {remote_write_headers: {Authorization: file-of-all}}}
+      acme: {metrics_generator: {remote_write_headers: {x-key: file-of-entry}}}";
+    let process = start(storage.path(), file).await;
+    let error = process.create_plan(to("https://theirs")).await.unwrap_err();
+    assert!(error.contains(r#"Authorization from "*""#), "{error}");
+    let mut settings = to("https://theirs");
+    settings["metrics_generator"]["remote_write_headers"] = json!({"Authorization": ""});
+    process.create_plan(settings).await.unwrap();
+    let error = process
+        .patch(json!({"plan": "pro"}), None)
+        .await
+        .unwrap_err();
+    assert!(error.contains("x-key from the tenant's entry"), "{error}");
+
+    process
+        .patch_plan(generator(json!({"remote_write": null})), None)
+        .await
+        .unwrap();
+    process.select("pro").await;
+    assert_eq!(process.sent_headers(), "x-key=file-of-entry");
+    for hours in [None, Some(2)] {
+        if hours.is_some() {
+            process.patch(json!({"plan": ""}), hours).await.unwrap();
+        }
+        let error = process
+            .patch_plan(to("https://theirs"), None)
+            .await
+            .unwrap_err();
+        assert!(
+            error.contains("x-key") && error.contains("the tenant acme"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn change_of_a_plan_is_checked_with_the_settings_of_each_tenant() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = start(storage.path(), NO_PLANS).await;
+    process.create_plan(limit(100)).await.unwrap();
+    process.select("pro").await;
+    process.patch(to("https://theirs"), None).await.unwrap();
+    process
+        .set(
+            json!({"separate_environments": true, "max_active_series": 150}),
+            None,
+        )
+        .await;
+    for (settings, cause) in [
+        (
+            headers(json!({"Authorization": {"secret": "key"}})),
+            "Authorization from the plan",
+        ),
+        (
+            generator(json!({"registry": {"external_labels": {"environment": "a"}}})),
+            "external_labels.environment",
+        ),
+    ] {
+        let error = process.patch_plan(settings, None).await.unwrap_err();
+        assert!(
+            error.contains(cause) && error.contains("the tenant acme"),
+            "{error}"
+        );
+    }
+    let warnings = process.patch_plan(limit(200), None).await.unwrap().warnings;
+    assert!(
+        warnings.len() == 1
+            && warnings[0].starts_with("For the tenant acme: metrics_generator.max_active_series"),
+        "{warnings:?}"
+    );
+}
+
+#[tokio::test]
+async fn import_keeps_a_plan_in_use_that_the_backup_has_as_deleted() {
+    let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let old = start(directories[0].path(), NO_PLANS).await;
+    let new = start(directories[1].path(), NO_PLANS).await;
+    let copy = async |key: &TenantId| {
+        let part = BackupPart {
+            content: old.api.export(key).await.unwrap(),
+            ..BackupPart::default()
+        };
+        let plan = new
+            .api
+            .plan_import(key, &part, Tombstone::default())
+            .await
+            .unwrap();
+        new.api
+            .import(key, &plan, &Attribution::default())
+            .await
+            .unwrap();
+        plan.response
+    };
+    old.create_plan(limit(100)).await.unwrap();
+    copy(&key("pro")).await;
+    new.select("pro").await;
+    old.change_plan(deletion()).await.unwrap();
+    let response = copy(&key("pro")).await;
+    assert!(
+        response.invalid_settings.is_empty() && response.warnings[0].contains("in use by acme"),
+        "{response:?}"
+    );
+    assert_eq!((new.overrides.plans().len(), new.limit()), (1, 100));
+}
