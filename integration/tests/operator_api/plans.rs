@@ -129,6 +129,12 @@ async fn file_creates_plans_before_their_tenants_and_prunes_only_unused_ones() -
     limits_are(&url, |_| 2).await?;
     fails(&url, "plans show a", "no such plan").await;
 
+    let preview = control(&url, "overrides undo to-bb --all-tenants --dry-run").await?;
+    assert!(
+        preview.contains("back after it is restored: t0, t1")
+            && preview.contains("removes plan:bb"),
+        "{preview}"
+    );
     control(&url, "overrides undo to-bb --all-tenants").await?;
     limits_are(&url, |_| 1).await?;
     fails(&url, "plans show bb", "no such plan").await;

@@ -222,7 +222,7 @@ impl Undo {
         let (mut report, mut of_plans) = (Report::default(), Report::default());
         // Tenants may need a deleted plan back. A created plan can only go after them, so it gets a second attempt.
         if self.selection.is_everything() {
-            let keys = plans::keys(&plans::list(client).await?.unwrap_or_default());
+            let keys = plans::with_change(client, &self.name).await?;
             of_plans
                 .send_batch(client, &keys, |id| request(mode, id))
                 .await;
@@ -259,17 +259,12 @@ impl Undo {
             "Tenants that got {}: {found}. Undone now: {undone}. With conflicts: {conflicts}.",
             self.name
         ));
-        let failed = std::mem::take(&mut of_plans.problems);
-        of_plans.results.retain(|it| it.of_version.is_some());
-        let found = found + of_plans.results.len() + failed.len();
-        report.results.append(&mut of_plans.results);
+        let found = found + of_plans.results.len() + of_plans.problems.len();
         if self.dry_run {
-            let note = |(plan, error)| {
-                format!("{plan} can only be undone if its tenants' undo ends this: {error}")
-            };
-            report.summary.extend(failed.into_iter().map(note));
+            add_dry_run_of_plans(&mut report, of_plans);
         } else {
-            let failed = Vec::from_iter(failed.into_keys());
+            report.results.append(&mut of_plans.results);
+            let failed = Vec::from_iter(of_plans.problems.into_keys());
             report
                 .send_batch(client, &failed, |id| request(mode, id))
                 .await;
@@ -370,6 +365,36 @@ impl Mode {
         Request::operator(&format!("{path}{query}"))
             .extra_timeout(trial.saturating_add(EXTRA_TIMEOUT))
     }
+}
+
+/// Adds the dry run of the plans' undo to that of the tenants. Neither has seen the effect of the other, so the errors
+/// that this effect can end become remarks.
+fn add_dry_run_of_plans(report: &mut Report, mut of_plans: Report) {
+    let changes = of_plans.results.iter().flat_map(|it| &it.changes);
+    for plan in changes.filter_map(|it| it.after.as_ref().filter(|_| it.path == "plan")) {
+        let error = format!("the plan {plan} was deleted");
+        let waiting = report.problems.extract_if(.., |_, it| it.contains(&error));
+        let waiting = Vec::from_iter(waiting.map(|(tenant, _)| tenant));
+        if !waiting.is_empty() {
+            report.summary.push(format!(
+                "These tenants get the plan {plan} back after it is restored: {}.",
+                some_of(&waiting)
+            ));
+        }
+    }
+    for (plan, error) in of_plans.problems {
+        match error
+            .split_once("in use by ")
+            .and_then(|it| it.1.split_once(';'))
+        {
+            Some((tenants, _)) => report.summary.push(format!(
+                "The undo removes {plan}, or fails if one of its tenants keeps it: {tenants}."
+            )),
+            None => _ = report.problems.insert(plan, error),
+        }
+    }
+    report.results.append(&mut of_plans.results);
+    report.is_incomplete = !report.problems.is_empty();
 }
 
 /// Returns the patch that sets values. `command` is the one whose `unset` removes them.

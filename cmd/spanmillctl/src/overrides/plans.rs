@@ -15,11 +15,12 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::change::{
-    ChangeOptions, overrides_path, patch_of_items, patch_of_removals, patch_of_values, record_path,
+    ChangeOptions, named_entries, overrides_path, patch_of_items, patch_of_removals,
+    patch_of_values, record_path,
 };
 use super::change_text;
 use super::selection::Listing;
-use crate::api_client::{ApiClient, Request, Response, is_not_served, path};
+use crate::api_client::{ApiClient, Request, Response, for_each, is_not_served, path};
 use crate::options::Output;
 use crate::text_table::{Table, printable};
 
@@ -51,7 +52,6 @@ enum Command {
         values: Values,
     },
     /// Changes settings of a plan, also of one in the runtime file, and keeps its other settings
-    #[command(group = clap::ArgGroup::new("values").args(["assignments", "file"]).multiple(true).required(true))]
     Set {
         #[command(flatten)]
         patch: Patch,
@@ -176,6 +176,10 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<Strin
                 .await?
         }
         Some(Command::Set { patch, values }) => {
+            ensure!(
+                values.file.is_some() || !values.assignments.is_empty(),
+                "name a plan, and then SETTING=VALUE or --file"
+            );
             body.settings = values.settings()?;
             patch.send(client, body).await?
         }
@@ -237,10 +241,20 @@ pub(super) async fn list(client: &ApiClient) -> anyhow::Result<Option<PlansRespo
     }
 }
 
-/// Returns the keys of the plans that can have a history.
-pub(super) fn keys(list: &PlansResponse) -> Vec<String> {
+/// Returns the keys of the plans, also of deleted ones, whose history has a named change.
+pub(super) async fn with_change(client: &ApiClient, change: &str) -> anyhow::Result<Vec<String>> {
+    let list = list(client).await?.unwrap_or_default();
     let names = list.plans.iter().map(|it| &it.plan).chain(&list.former);
-    Vec::from_iter(names.filter_map(|name| Some(TenantId::of_plan(name)?.to_string())))
+    let keys = names.filter_map(|name| Some(TenantId::of_plan(name)?.to_string()));
+    let read = async |key: &String| named_entries(client, key, change).await;
+    let mut found = Vec::new();
+    for (key, entries) in for_each(keys, read).await {
+        // An undo is a remedy, so it is tried even if the history cannot be read.
+        if entries.map_or(true, |mut it| it.next().is_some()) {
+            found.push(key);
+        }
+    }
+    Ok(found)
 }
 
 /// Returns the key of a plan.

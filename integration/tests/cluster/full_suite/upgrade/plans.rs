@@ -80,6 +80,13 @@ fn node_of_c51a6e06_stops_writes_of_plans_and_ignores_stored_ones() -> anyhow::R
             "{tenants}"
         );
         is_refused(&new, "plans set pro metrics_generator.max_active_series=1").await?;
+        // An undo for all tenants also looks at the plans.
+        control(
+            &new,
+            "overrides set --tenant acme ingestion.burst_size_bytes=9000000 --name n",
+        )
+        .await?;
+        control(&new, "overrides undo n --all-tenants").await?;
 
         other.set_program(&next);
         other.restart().await?;

@@ -12,6 +12,7 @@ mod plans;
 mod reload;
 mod restart;
 mod shared_settings;
+mod stored_plans;
 mod warnings;
 
 fn tenant(id: &str) -> TenantId {

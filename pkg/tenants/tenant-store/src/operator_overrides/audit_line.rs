@@ -131,6 +131,17 @@ impl Drop for AuditLine {
                     }
                 }
             }
+            Subject::Overrides { version, settings } if tenant.plan_name().is_some() => {
+                tracing::info!(
+                    target: OVERRIDES_TARGET,
+                    plan = tenant.plan_name(),
+                    credential,
+                    peer,
+                    version,
+                    settings,
+                    "an operator {changed} a plan"
+                )
+            }
             Subject::Overrides { version, settings } => tracing::info!(
                 target: OVERRIDES_TARGET,
                 %tenant,

@@ -90,6 +90,14 @@ impl OperatorOverrides {
         let Some(plan) = key.plan_name() else {
             return Ok(Vec::new());
         };
+        // A change of a tenant is checked with the plan in force, so it would miss a later exposure of its headers.
+        let mut temporary = after.temporary.iter().flat_map(|it| &it.edits);
+        if let Some(edit) =
+            temporary.find(|it| it.keys.iter().any(|key| key.starts_with("remote_write")))
+        {
+            let why = "cannot be temporary in a plan; give its tenants another plan for that time";
+            return Err(invalid(&edit.keys.join("."), why));
+        }
         if is_deletion || (before.creates_plan() && !after.creates_plan()) {
             self.reject_used_plan(plan)?;
         }

@@ -313,6 +313,8 @@ async fn server_of_a_plan_gets_no_header_of_any_file() {
         .await
         .unwrap_err();
     assert!(error.contains("x-key from the tenant's entry"), "{error}");
+    let hidden = process.patch_plan(generator(json!({"remote_write": null})), Some(1));
+    assert!(hidden.await.unwrap_err().contains("cannot be temporary"));
 
     process
         .patch_plan(generator(json!({"remote_write": null})), None)
@@ -403,4 +405,26 @@ async fn import_keeps_a_plan_in_use_that_the_backup_has_as_deleted() {
         "{response:?}"
     );
     assert_eq!((new.overrides.plans().len(), new.limit()), (1, 100));
+}
+
+#[tokio::test]
+async fn index_of_a_large_store_has_the_plans() {
+    let storage = tempfile::tempdir().unwrap();
+    let store = storage.path().join("overrides");
+    for number in 0..500 {
+        fs::create_dir_all(store.join(format!("filler-{number}"))).unwrap();
+    }
+    let writer = start(storage.path(), NO_PLANS).await;
+    let reader = start(storage.path(), NO_PLANS).await;
+    assert!(store.join("@index").exists());
+    writer.create_plan(limit(100)).await.unwrap();
+    writer.select("pro").await;
+    let lists = |process: &Process| process.api.follower().metrics.lists.get();
+    let before = lists(&reader);
+    reader.api.follower().poll().await.unwrap();
+    assert_eq!((reader.limit(), lists(&reader)), (100, before));
+
+    fs::remove_file(storage.path().join(applied_layer::COPY_FILE)).unwrap();
+    let new = start(storage.path(), NO_PLANS).await;
+    assert_eq!((new.limit(), lists(&new)), (100, 0));
 }
