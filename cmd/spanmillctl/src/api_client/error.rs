@@ -94,13 +94,13 @@ pub(crate) fn is_unknown_path(error: &anyhow::Error) -> bool {
 }
 
 /// Returns whether the listener does not serve the request, whatever its credential is.
-pub(crate) fn is_not_served(error: &anyhow::Error) -> bool {
+pub(super) fn is_not_served(error: &anyhow::Error) -> bool {
     error.downcast_ref().is_some_and(Rejected::is_not_served)
 }
 
 /// Returns whether a request had no effect, and may succeed at another URL of the server.
 /// Access control comes before routing, so a wrong path can also give 401 or 403.
-pub(super) fn is_misdirected(error: &anyhow::Error) -> bool {
+pub(crate) fn is_misdirected(error: &anyhow::Error) -> bool {
     let status = error
         .downcast_ref::<Rejected>()
         .map(|rejected| rejected.status);

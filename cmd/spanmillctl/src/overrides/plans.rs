@@ -20,7 +20,7 @@ use super::change::{
 };
 use super::change_text;
 use super::selection::Listing;
-use crate::api_client::{ApiClient, Request, Response, for_each, is_not_served, path};
+use crate::api_client::{ApiClient, Request, Response, for_each, is_misdirected, path};
 use crate::options::Output;
 use crate::text_table::{Table, printable};
 
@@ -236,7 +236,9 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<Strin
 /// Returns the plans; `None` if the server is too old to list them.
 pub(super) async fn list(client: &ApiClient) -> anyhow::Result<Option<PlansResponse>> {
     match client.send(&Request::operator(PLANS)).await {
-        Err(error) if is_not_served(&error) => Ok(None),
+        // Version 0.3.0 asks for the role read at an unknown path. Callers have listed tenants, which needs the same
+        // rights as this request.
+        Err(error) if is_misdirected(&error) => Ok(None),
         response => response?.parse().map(Some),
     }
 }

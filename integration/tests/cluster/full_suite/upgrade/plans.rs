@@ -2,14 +2,22 @@
 
 use anyhow::ensure;
 use serde_json::json;
+use server::authentication::hash_token;
 use spanmill_integration::binaries::binary;
 use spanmill_integration::http::{client, text_of};
-use spanmill_integration::{ClusterConfig, Network, Node, Target, eventually};
+use spanmill_integration::{ClusterConfig, Network, Node, Spanmill, Target, eventually};
 use tokio::process::Command;
 
+const TOKEN: &str = "token-of-operators";
+
 async fn control(node: &Node, arguments: &str) -> anyhow::Result<String> {
+    control_at(&node.admin(""), arguments).await
+}
+
+async fn control_at(url: &str, arguments: &str) -> anyhow::Result<String> {
     let output = Command::new(binary("spanmillctl")?)
-        .args(["--url", &node.admin("")])
+        .env("SPANMILL_TOKEN", TOKEN)
+        .args(["--url", url])
         .args(arguments.split(' '))
         .output()
         .await?;
@@ -92,4 +100,33 @@ fn node_of_c51a6e06_stops_writes_of_plans_and_ignores_stored_ones() -> anyhow::R
         other.restart().await?;
         shows(&other, SETTINGS, "12345").await
     })
+}
+
+#[tokio::test]
+async fn undo_for_all_tenants_works_at_c51a6e06_with_only_the_role_admin() -> anyhow::Result<()> {
+    let credential = |name: &str, token: &str, roles: &[&str]| json!({"name": name, "bearer_hash": hash_token(token), "tenants": ["*"], "roles": roles});
+    let config = json!({
+        "multitenancy_enabled": true,
+        "overrides": {"operator_api": {"enabled": true}},
+        "authentication": {"credentials": [
+            credential("operators", TOKEN, &["admin"]),
+            credential("harness", "token-of-the-harness", &["write", "read", "admin"]),
+        ]},
+    });
+    let earlier = Spanmill::builder()
+        .program(&super::V0_3_0.program()?)
+        .token("token-of-the-harness")
+        .config(&config.to_string())
+        .start()
+        .await?;
+    for url in [earlier.api(""), earlier.admin("")] {
+        control_at(
+            &url,
+            "overrides set --tenant acme ingestion.burst_size_bytes=9000000 --name n",
+        )
+        .await?;
+        let undone = control_at(&url, "overrides undo n --all-tenants").await?;
+        ensure!(undone.contains("Undone now: 1."), "{undone}");
+    }
+    earlier.stop().await.map(drop)
 }
