@@ -9,6 +9,8 @@ use self::hidden_input::HiddenInput;
 
 mod hidden_input;
 
+const NOT_UTF8: &str = "cannot read standard input as UTF-8; save the file in that encoding";
+
 /// Reads a password or bearer token from standard input and prints its hash.
 ///
 /// A terminal does not show what you type.
@@ -37,9 +39,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<String> {
         return hash(args, &ask(if args.token { "token" } else { "password" })?);
     }
     let mut text = String::new();
-    input
-        .read_to_string(&mut text)
-        .context("cannot read standard input")?;
+    input.read_to_string(&mut text).context(NOT_UTF8)?;
     hash(args, &text)
 }
 
@@ -62,14 +62,17 @@ fn ask(name: &str) -> anyhow::Result<String> {
 }
 
 fn hash(args: &Args, text: &str) -> anyhow::Result<String> {
-    // `echo` and editors add a line ending that is not part of the secret.
-    let secret = text.strip_suffix('\n').unwrap_or(text);
-    let secret = secret.strip_suffix('\r').unwrap_or(secret);
-    ensure!(!secret.is_empty(), "standard input is empty");
+    // `echo` and editors add line ends and a byte-order mark, which are not part of the secret.
+    let text = text.trim_start_matches('\u{feff}');
+    let (line, rest) = text.split_once(['\n', '\r']).unwrap_or((text, ""));
     ensure!(
-        !secret.contains('\n'),
+        rest.trim().is_empty(),
         "standard input has more than one line"
     );
+    // A header loses the spaces around a token, but a password keeps them.
+    let secret = if args.token { line.trim() } else { line };
+    ensure!(!secret.is_empty(), "standard input is empty");
+    ensure!(!secret.contains('\0'), "{NOT_UTF8}");
     let hash = if args.token {
         hash_token(secret)
     } else {
@@ -89,10 +92,10 @@ mod tests {
             generate: false,
         };
         let want = format!("{}\n", hash_token("s3cret"));
-        for text in ["s3cret", "s3cret\n", "s3cret\r\n"] {
+        for text in ["s3cret", "s3cret\n", "s3cret\r\n", "\u{feff}s3cret \r\n \n"] {
             assert_eq!(hash(&token, text).unwrap(), want);
         }
-        for text in ["", "\n", "two\nlines\n"] {
+        for text in ["", "\n", "two\nlines\n", "two\rlines", "u\0t\0f\0"] {
             assert!(hash(&token, text).is_err(), "{text:?}");
         }
         let password = Args {

@@ -41,6 +41,12 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<String> {
         false => &args.directory,
     };
     let tenants = inspect(directory)?;
+    let mut files = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    anyhow::ensure!(
+        !tenants.is_empty() || !files.any(|it| it.path().extension() == Some("segment".as_ref())),
+        "{} has the files of one tenant; name the directory above it",
+        directory.display()
+    );
     let names = DestinationNames(&args.destinations);
     Ok(match args.json {
         true => spool_json::document(&tenants, names)?,

@@ -116,3 +116,12 @@ fn an_empty_or_missing_directory_is_reported() {
     let missing = run(&args(&empty.path().join("gone"), false)).unwrap_err();
     assert!(missing.to_string().starts_with("cannot read "), "{missing}");
 }
+
+#[tokio::test]
+async fn directory_of_one_tenant_is_not_an_empty_spool() {
+    let directory = tempfile::tempdir().unwrap();
+    fill(directory.path()).await;
+    let tenant = TenantId::parse("acme").unwrap().directory();
+    let error = run(&args(&directory.path().join(tenant), false)).unwrap_err();
+    assert!(error.to_string().contains("the directory above"), "{error}");
+}

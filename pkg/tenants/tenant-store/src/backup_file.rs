@@ -36,14 +36,14 @@ pub fn encode(parts: impl IntoIterator<Item = BackupPart>) -> String {
     text + &last + "\n"
 }
 
-/// Returns the parts of a file. A byte-order mark, CRLF and empty lines do not matter.
+/// Returns the parts of a file. A byte-order mark, the kind of line ends and empty lines do not matter.
 ///
 /// # Errors
 ///
 /// [`BackupFileError`].
 pub fn decode(text: &str) -> Result<Vec<BackupPart>, BackupFileError> {
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-    let mut lines = lines.filter(|line| !line.is_empty());
+    let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']);
+    let mut lines = lines.map(str::trim).filter(|line| !line.is_empty());
     match lines
         .clone()
         .next()
@@ -84,10 +84,10 @@ mod tests {
         let text = encode(parts.clone());
         let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "backup");
         format.check(1, text.as_bytes()).unwrap();
-        assert_eq!(
-            decode(&format!("\u{feff}{}", text.replace('\n', "\r\n\r\n"))),
-            Ok(parts)
-        );
+        for end in ["\r\n\r\n", "\r"] {
+            let saved = format!("\u{feff}{}", text.replace('\n', end));
+            assert_eq!(decode(&saved).as_ref(), Ok(&parts));
+        }
         for position in 0..text.len() - 1 {
             let mut flipped = text.clone().into_bytes();
             flipped[position] ^= 1;
