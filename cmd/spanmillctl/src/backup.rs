@@ -7,16 +7,16 @@ use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use api::backup::{BackupIndex, BackupPart, ImportResponse};
 use lifecycle::durable_files::Replacement;
 use model::TenantId;
 use reqwest::Method;
 use serde::de::DeserializeOwned;
-use tenant_store::backup_file;
+use tenant_store::{Losses, backup_file};
 
 use crate::api_client::{ApiClient, Request, for_each, path};
-use crate::overrides::some_of;
+use crate::overrides::{plans, some_of};
 use crate::text_table::{printable, progress};
 
 const PART: &str = "/api/v1/backup/part";
@@ -32,6 +32,9 @@ const EXTRA_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The number of bytes by which a backup can be recognized.
 const HEADER_BYTES: u64 = 64;
+
+/// The number of times that an export reads all parts, if plans change meanwhile.
+const EXPORT_ATTEMPTS: usize = 3;
 
 /// The number of parts between two lines of progress.
 const BATCH: usize = 100;
@@ -51,7 +54,7 @@ enum Command {
     Export {
         /// The file. An earlier backup is replaced when the new one is complete
         file: PathBuf,
-        /// Also replace a backup that is damaged, or has tenants or usage that this installation lacks
+        /// Also replace a backup that is damaged, or has tenants, changes or usage that this installation lacks
         #[arg(long)]
         force: bool,
     },
@@ -136,22 +139,30 @@ async fn export(file: &Path, is_forced: bool, client: &ApiClient) -> anyhow::Res
         "{} is not a regular file; name one, such as spanmill.backup",
         file.display()
     );
-    let replaces = is_backup(file)?;
-    let request = Request::operator("/api/v1/backup").extra_timeout(EXTRA_TIMEOUT);
-    let names = client.send(&request).await?.parse::<BackupIndex>()?.parts;
-    if replaces && !is_forced {
-        check_nothing_is_lost(file, &names)?;
-    }
-    let request = |name: &String| Ok(Request::operator(&path(PART, &[("name", name)])?));
-    let parts = send_all(client, "Exported", &names, String::as_str, request)
-        .await
-        .context("no backup is written")?;
+    // It is read first, so that the new parts have all changes that another export has written to it.
+    let earlier = match is_backup(file)? && !is_forced {
+        true => read(file).with_context(|| {
+            format!(
+                "cannot tell which tenants {} has, so it is kept; name another file, or add --force",
+                file.display()
+            )
+        })?,
+        false => Vec::new(),
+    };
+    let parts = export_parts(client).await.context("no backup is written")?;
+    let count = |prefix| {
+        parts
+            .iter()
+            .filter(|it| it.name.starts_with(prefix))
+            .count()
+    };
+    let (tenants, plans) = (count(TENANT), count(PLAN));
+    check_nothing_is_lost(file, &earlier, &parts)?;
     Replacement::of(&std::path::absolute(file)?)
         .private()
         .write(backup_file::encode(parts).as_bytes())
         .with_context(|| format!("cannot write {}", file.display()))?;
-    let tenants = names.iter().filter(|it| it.starts_with(TENANT)).count();
-    let plans = match names.iter().filter(|it| it.starts_with(PLAN)).count() {
+    let plans = match plans {
         0 => String::new(),
         count => format!("{count} plans, "),
     };
@@ -159,6 +170,26 @@ async fn export(file: &Path, is_forced: bool, client: &ApiClient) -> anyhow::Res
         "{}: {plans}{tenants} tenants, and all stored usage\n",
         file.display()
     ))
+}
+
+/// Reads all parts. They are no snapshot, so a tenant could have a plan that they lack if plans come or go meanwhile.
+async fn export_parts(client: &ApiClient) -> anyhow::Result<Vec<BackupPart>> {
+    let created_plans = async || {
+        let plans = plans::list(client).await?.unwrap_or_default().plans;
+        let created = plans.into_iter().filter(|it| it.in_api);
+        anyhow::Ok(BTreeSet::from_iter(created.map(|it| it.plan)))
+    };
+    for _ in 0..EXPORT_ATTEMPTS {
+        let before = created_plans().await?;
+        let request = Request::operator("/api/v1/backup").extra_timeout(EXTRA_TIMEOUT);
+        let names = client.send(&request).await?.parse::<BackupIndex>()?.parts;
+        let request = |name: &String| Ok(Request::operator(&path(PART, &[("name", name)])?));
+        let parts = send_all(client, "Exported", &names, String::as_str, request).await?;
+        if created_plans().await? == before {
+            return Ok(parts);
+        }
+    }
+    bail!("plans were created or deleted during each attempt; run the command again")
 }
 
 /// Returns whether a file is a backup; `false` if it is missing or empty. Rejects any other file.
@@ -177,49 +208,43 @@ fn is_backup(file: &Path) -> anyhow::Result<bool> {
     Ok(!start.is_empty())
 }
 
-/// Rejects replacing a backup that may be the only copy of a tenant, as after the loss of a store.
-fn check_nothing_is_lost(file: &Path, names: &[String]) -> anyhow::Result<()> {
-    let read = || anyhow::Ok(backup_file::decode(&settings::read_text(file)?)?);
-    let earlier = read().with_context(|| {
-        format!(
-            "cannot tell which tenants {} has, so it is kept; name another file, or add --force",
-            file.display()
-        )
-    })?;
-    let names = BTreeSet::from_iter(names);
-    for (prefix, kind) in [(TENANT, "tenants"), (PLAN, "plans")] {
-        let missing = earlier.iter().filter(|part| !names.contains(&part.name));
-        let missing = Vec::from_iter(missing.filter_map(|part| part.name.strip_prefix(prefix)));
+fn read(file: &Path) -> anyhow::Result<Vec<BackupPart>> {
+    backup_file::decode(&settings::read_text(file)?).with_context(|| file.display().to_string())
+}
+
+/// Rejects replacing a backup that may be the only copy of some data, as after the loss of a store.
+fn check_nothing_is_lost(
+    file: &Path,
+    earlier: &[BackupPart],
+    later: &[BackupPart],
+) -> anyhow::Result<()> {
+    let lost = Losses::between(earlier, later);
+    for (names, what) in [
+        (
+            lost.tenants,
+            "tenants that this installation neither has nor has deleted",
+        ),
+        (
+            lost.plans,
+            "plans that this installation neither has nor has deleted",
+        ),
+        (
+            lost.histories,
+            "changes that this installation lacks, in the parts",
+        ),
+        (
+            Vec::from_iter(lost.months),
+            "usage that this installation lacks, of the months",
+        ),
+    ] {
         ensure!(
-            missing.is_empty(),
-            "{} is kept, because it has {kind} that this installation neither has nor has deleted: {}. \
-         Import it first, name another file, or add --force",
+            names.is_empty(),
+            "{} is kept, because it has {what}: {}. Import it first, name another file, or add --force",
             file.display(),
-            printable(&some_of(&missing))
-        );
-    }
-    // Tenants from files have no parts. Only the latest months are compared, because the oldest ones expire.
-    let present = usage_months(names);
-    for month in usage_months(earlier.iter().map(|part| &part.name))
-        .iter()
-        .rev()
-        .take(2)
-    {
-        ensure!(
-            present.contains(month),
-            "{} is kept, because it has usage of {}, and this installation has none. Import it first, name \
-             another file, or add --force",
-            file.display(),
-            printable(month)
+            printable(&some_of(&names))
         );
     }
     Ok(())
-}
-
-/// Returns the months of parts such as `usage/2026-01` and `usage/2026-01-31`.
-fn usage_months<'a>(names: impl IntoIterator<Item = &'a String>) -> BTreeSet<&'a str> {
-    let dates = names.into_iter().filter_map(|it| it.strip_prefix("usage/"));
-    dates.filter_map(|it| it.get(.."2026-01".len())).collect()
 }
 
 /// Imports all parts, or those that bring back the tenant `restored`.
@@ -230,8 +255,9 @@ async fn import(
     skips_invalid: bool,
     client: &ApiClient,
 ) -> anyhow::Result<String> {
-    let mut parts = backup_file::decode(&settings::read_text(file)?)
-        .with_context(|| file.display().to_string())?;
+    let mut parts = read(file)?;
+    // A plan can be deleted after the check. Nodes that know no plans would reject this parameter.
+    let requires_valid = !skips_invalid && parts.iter().any(|it| it.name.starts_with(PLAN));
     if let Some(Restored { tenant, .. }) = restored {
         let name = format!("{TENANT}{tenant}");
         parts.retain(|part| part.name == name || part.name.starts_with("usage/"));
@@ -246,6 +272,7 @@ async fn import(
     let (plans, others) = parts.split_at(parts.partition_point(|part| part.name.starts_with(PLAN)));
     let send = async |verb: &str, parts: &[BackupPart], dry_run: bool| {
         let mut query = vec![("dry_run", if dry_run { "true" } else { "false" })];
+        query.extend((requires_valid && !dry_run).then_some(("require_valid", "true")));
         if let Some(restored) = restored {
             query.push(("restore_tenant", restored.tenant.as_str()));
             query.extend(
@@ -380,25 +407,4 @@ async fn send_all<P, T: DeserializeOwned>(
         ));
     }
     Ok(responses)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn backup_with_only_usage_is_kept_unless_that_has_expired() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let parts = ["2026-01", "2026-02", "2026-03-01"].map(|date| BackupPart {
-            name: format!("usage/{date}"),
-            ..BackupPart::default()
-        });
-        std::fs::write(&file, backup_file::encode(parts)).unwrap();
-        let check = |dates: [&str; 2]| {
-            check_nothing_is_lost(file.path(), &dates.map(|it| format!("usage/{it}")))
-        };
-        check(["2026-02", "2026-03"]).unwrap();
-        let error = check(["2026-03", "2026-03-02"]).unwrap_err().to_string();
-        assert!(error.contains("usage of 2026-02"), "{error}");
-    }
 }

@@ -245,6 +245,32 @@ async fn export_keeps_the_only_copy_of_a_tenant(url: &str, original: &str) -> an
 }
 
 #[tokio::test]
+async fn export_keeps_a_backup_after_a_script_has_created_its_tenants_again() -> anyhow::Result<()>
+{
+    let (directory, config) = (tempfile::tempdir()?, config().to_string());
+    let file = directory.path().join("backup").display().to_string();
+    let (export, start) = (format!("backup export {file}"), || {
+        Spanmill::builder().config(&config).start()
+    });
+    let (lost, empty) = tokio::try_join!(start(), start())?;
+    let (old, new) = (lost.admin(""), empty.admin(""));
+    for url in [&old, &new] {
+        control(url, "tenant create acme").await?;
+    }
+    issue(&old, "acme").await?;
+    control(&old, &export).await?;
+    let whole = fs::read(&file)?;
+    let error = control(&new, &export).await.unwrap_err().to_string();
+    assert!(
+        error.contains("lacks, in the parts: tenant/acme."),
+        "{error}"
+    );
+    assert_eq!(fs::read(&file)?, whole);
+    control(&new, &format!("backup import {file} --yes")).await?;
+    control(&new, &export).await.map(drop)
+}
+
+#[tokio::test]
 async fn only_an_explicit_restore_revives_a_deleted_tenant() -> anyhow::Result<()> {
     let (directory, mut config) = (tempfile::tempdir()?, config());
     let [file, plans] =
@@ -324,7 +350,7 @@ async fn only_an_explicit_restore_revives_a_deleted_tenant() -> anyhow::Result<(
 }
 
 #[tokio::test]
-async fn failed_restore_says_that_the_tenant_is_allowed_and_how_to_go_on() -> anyhow::Result<()> {
+async fn restore_lets_no_span_of_a_suspended_tenant_in() -> anyhow::Result<()> {
     let (store, directory, mut config) = (tempfile::tempdir()?, tempfile::tempdir()?, config());
     config["overrides"]["user_configurable_overrides"]["client"] =
         json!({"local": {"path": store.path()}});
@@ -343,13 +369,11 @@ async fn failed_restore_says_that_the_tenant_is_allowed_and_how_to_go_on() -> an
     fs::remove_file(&lock)?;
     fs::create_dir(&lock)?;
     let restore = format!("backup restore-tenant {file} acme");
-    let error = control(&url, &restore).await.unwrap_err().to_string();
-    assert!(error.contains("the tenant is allowed now"), "{error}");
+    control(&url, &restore).await.unwrap_err();
+    expect(push(&otlp, "acme", OPERATORS), 403, "deleted").await?;
     fs::remove_dir(&lock)?;
 
-    let error = control(&url, &restore).await.unwrap_err().to_string();
-    assert!(error.contains("add --same-customer"), "{error}");
-    control(&url, &format!("{restore} --same-customer")).await?;
+    control(&url, &restore).await?;
     expect(push(&otlp, "acme", OPERATORS), 403, "suspended").await?;
     spanmill.stop().await.map(drop)
 }

@@ -234,7 +234,7 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<Strin
 }
 
 /// Returns the plans; `None` if the server is too old to list them.
-pub(super) async fn list(client: &ApiClient) -> anyhow::Result<Option<PlansResponse>> {
+pub(crate) async fn list(client: &ApiClient) -> anyhow::Result<Option<PlansResponse>> {
     match client.send(&Request::operator(PLANS)).await {
         // Version 0.3.0 asks for the role read at an unknown path. Callers have listed tenants, which needs the same
         // rights as this request.

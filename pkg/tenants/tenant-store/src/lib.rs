@@ -33,7 +33,7 @@ pub use attribution::{Attribution, TenantRights};
 pub use dependencies::StoredLayersDependencies;
 pub use metrics::TenantStoreMetrics;
 pub use operator_overrides::{
-    DryRun, ImportPlan, OperatorChange, OperatorOverrides, ProposedLayer, Reconciliation,
+    DryRun, ImportPlan, Losses, OperatorChange, OperatorOverrides, ProposedLayer, Reconciliation,
 };
 pub use store_identity::StoreIdentity;
 pub use stored_layers::StoredLayers;

@@ -6,6 +6,7 @@
 mod account;
 mod audit_line;
 mod backup;
+mod backup_losses;
 mod desired_settings;
 mod in_force;
 mod list_edits;
@@ -43,6 +44,7 @@ use crate::user_configurable::{Change, Changed, UserOverrides};
 use crate::write_locks::WriteLocks;
 
 pub use self::backup::ImportPlan;
+pub use self::backup_losses::Losses;
 pub use self::desired_settings::Reconciliation;
 pub use self::proposal::ProposedLayer;
 

@@ -153,6 +153,17 @@ impl StoredLayers {
         Ok(blocking(save).await?)
     }
 
+    /// Fetches and applies a tenant's settings and account without waiting for a notice. If the store fails, a poll
+    /// does that later. Cancel-safe.
+    pub async fn refresh(&self, tenant: &TenantId) {
+        if let Some(operator) = &self.operator {
+            Box::pin(operator.follower().refresh(tenant.clone())).await;
+        }
+        if let Some(own) = &self.own {
+            Box::pin(own.follower().refresh(tenant.clone())).await;
+        }
+    }
+
     /// Returns the text that tells other nodes about the latest changes by this process.
     pub fn notice(&self) -> String {
         let mut notices = Notices {

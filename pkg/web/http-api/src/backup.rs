@@ -43,12 +43,23 @@ struct ImportQuery {
     restore_tenant: Option<String>,
     /// Confirms that no other customer has had `restore_tenant`, although its id was allowed again after the backup.
     same_customer: bool,
+    /// Whether to reject a part with settings that are invalid here, instead of importing it without them.
+    require_valid: bool,
 }
 
 enum PartName {
     /// The id of a tenant, or the key of a plan.
     Tenant(TenantId),
     Usage(String),
+}
+
+impl ImportQuery {
+    fn check_settings(&self, response: &ImportResponse) -> Result<(), Rejection> {
+        match response.invalid_settings.first() {
+            Some(why) if self.require_valid => Err(Rejection::bad_request(why)),
+            _ => Ok(()),
+        }
+    }
 }
 
 impl PartName {
@@ -186,7 +197,7 @@ async fn import(
         }
         PartName::Tenant(tenant) => {
             Box::pin(import_tenant(
-                &api, &deletion, &tenant, part, dry_run, &origin,
+                &api, &deletion, &tenant, part, &query, &origin,
             ))
             .await?
         }
@@ -219,7 +230,7 @@ async fn import_tenant(
     deletion: &TenantDeletionService,
     tenant: &TenantId,
     part: BackupPart,
-    is_dry_run: bool,
+    query: &ImportQuery,
     origin: &RequestOrigin,
 ) -> Result<ImportResponse, Rejection> {
     api.check_upgraded(tenant)?;
@@ -239,7 +250,8 @@ async fn import_tenant(
         let why = "cannot apply the deletion of this tenant; set multitenancy_enabled, and check the clock of this node";
         return Err(Rejection::new(StatusCode::CONFLICT, why));
     }
-    if !is_dry_run {
+    query.check_settings(&plan.response)?;
+    if !query.dry_run {
         // An import has several writes, and one that fails or is canceled keeps the earlier ones.
         if plan.response.is_changed {
             tracing::info!(
@@ -260,7 +272,7 @@ async fn import_tenant(
     Ok(plan.response)
 }
 
-/// Allows a deleted tenant again, and gives it the record of its part.
+/// Gives a deleted tenant the record of its part, and allows it again.
 async fn restore(
     api: &OperatorApi,
     deletion: &TenantDeletionService,
@@ -279,6 +291,7 @@ async fn restore(
             .await
     });
     let mut plan = api.scheduler.run(OPERATORS, CHANGE, work).await??;
+    query.check_settings(&plan.response)?;
     if is_dry_run || !plan.response.is_changed {
         return Ok(plan.response);
     }
@@ -288,26 +301,23 @@ async fn restore(
         peer = origin.peer(),
         "restoring a deleted tenant from a backup"
     );
-    // This comes first, because a tenant with an account cannot be allowed.
-    let allowed = Box::pin(deletion.allow(tenant)).await?;
-    if allowed.is_none() && known.is_deleted() {
+    let command = Box::pin(deletion.prepare_allow(tenant)).await?;
+    if command.is_none() && known.is_deleted() {
         let why = "this node has not learned of the deletion yet; try again in ten seconds";
         return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, why));
     }
-    for missing in allowed.into_iter().flat_map(|it| it.missing) {
-        plan.response.warnings.push(format!(
-            "The node {} does not accept the tenant yet: {}",
-            missing.node, missing.why
-        ));
-    }
-    if let Err(error) = api.layer.import(tenant, &plan, &author).await {
-        let mut rejection = Rejection::from(error);
-        rejection.why = format!(
-            "the tenant is allowed now, but may lack its settings and its suspension; repeat the restore with \
-             --same-customer (in the API, same_customer=true). The cause: {}",
-            rejection.why
-        );
-        return Err(rejection);
+    // The record comes first, so that no span arrives without the tenant's suspension, limits and destinations.
+    api.layer.import(tenant, &plan, &author).await?;
+    if let Some(command) = command {
+        for missing in Box::pin(deletion.finish_allow(tenant, &command))
+            .await?
+            .missing
+        {
+            plan.response.warnings.push(format!(
+                "The node {} does not accept the tenant yet: {}",
+                missing.node, missing.why
+            ));
+        }
     }
     Ok(plan.response)
 }

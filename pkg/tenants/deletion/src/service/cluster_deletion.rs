@@ -16,7 +16,7 @@ use node::cluster::{Cluster, NodeResponse, ask_others, merge_responses};
 use node::rpc::{Audience, Call, NodeMethod, parse_tenant};
 use serde::{Deserialize, Serialize};
 use telemetry::error_chain;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::deletion_files::DeletionCommand;
@@ -118,12 +118,28 @@ impl TenantDeletionService {
     ///
     /// [`DeletionError`]. It is unknown then whether requests are accepted.
     pub async fn allow(&self, tenant: &TenantId) -> Result<Option<AllowResponse>, DeletionError> {
+        if self.0.guard.deletion_time(tenant).is_some() && self.0.guard.accounts().has(tenant) {
+            return Err(DeletionError::AccountLeft);
+        }
+        match self.prepare_allow(tenant).await? {
+            Some(command) => Ok(Some(self.finish_allow(tenant, &command).await?)),
+            None => Ok(None),
+        }
+    }
+
+    /// Removes what this node still has of a deleted tenant, and returns the command that allows it again; `None` if
+    /// its requests are not rejected. A restore writes the tenant's record before [`Self::finish_allow`].
+    ///
+    /// # Errors
+    ///
+    /// [`DeletionError`].
+    pub async fn prepare_allow(
+        &self,
+        tenant: &TenantId,
+    ) -> Result<Option<TenantCommand>, DeletionError> {
         let Some(at_ms) = self.0.guard.deletion_time(tenant) else {
             return Ok(None);
         };
-        if self.0.guard.accounts().has(tenant) {
-            return Err(DeletionError::AccountLeft);
-        }
         let command = TenantCommand {
             tenant: tenant.to_string(),
             at_ms,
@@ -136,6 +152,19 @@ impl TenantDeletionService {
                 return Err(DeletionError::Leave(TenantDeletionError::InProgress));
             }
         }
+        Ok(Some(command))
+    }
+
+    /// Applies the command of [`Self::prepare_allow`] on all nodes.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::allow`].
+    pub async fn finish_allow(
+        &self,
+        tenant: &TenantId,
+        command: &TenantCommand,
+    ) -> Result<AllowResponse, DeletionError> {
         self.allow_here(tenant, command.allowed_ms).await?;
         self.store_commands().await;
         let mut response = AllowResponse {
@@ -143,16 +172,25 @@ impl TenantDeletionService {
             ..AllowResponse::default()
         };
         let Some(cluster) = &self.0.dependencies.cluster else {
-            return Ok(Some(response));
+            return Ok(response);
         };
         response.nodes.push(cluster.ring.identity().id.to_string());
-        let results = ask_others(Some(cluster), ALLOW_TENANT, &command).await;
+        let results = ask_others(Some(cluster), ALLOW_TENANT, command).await;
         response.missing = merge_responses(results, |node, ()| {
             response.nodes.push(node.to_string());
             Ok(())
         });
         response.nodes.sort_unstable();
-        Ok(Some(response))
+        Ok(response)
+    }
+
+    /// Applies the record of a rejected tenant that another node has allowed. A restore can have suspended it.
+    async fn refresh_record(&self, tenant: &TenantId) {
+        if self.0.guard.deletion_time(tenant).is_some() {
+            let refresh = self.0.dependencies.stored_layers.refresh(tenant);
+            // A tenant can be allowed while the store is down.
+            let _ = timeout(CALL_TIMEOUT / 2, refresh).await;
+        }
     }
 
     /// Accepts requests of a tenant again on this node, unless it was deleted after `at_ms`.

@@ -32,7 +32,7 @@ pub struct ImportPlan {
     record: Option<Record>,
     /// The operator's settings after the merge; `None` if they are invalid, so that the present ones stay.
     settings: Option<TimedSettings>,
-    /// Whether other nodes must not wait for a poll, because they already accept the tenant.
+    /// Whether other nodes must not wait for a poll, because they are about to accept the tenant.
     is_urgent: bool,
 }
 
@@ -143,7 +143,7 @@ impl OperatorOverrides {
     }
 
     /// Plans the restore of a tenant that was deleted after its part was exported. The caller has to allow the tenant
-    /// again before [`Self::import`], and must be a job. `is_same_customer` is the operator's confirmation that no
+    /// again after [`Self::import`], and must be a job. `is_same_customer` is the operator's confirmation that no
     /// other customer has had the id since the export. Cancel-safe.
     ///
     /// # Errors
@@ -181,19 +181,27 @@ impl OperatorOverrides {
         let id = xxh3_64_with_seed(part.content.as_bytes(), saved.allowed_ms);
         let id = format!("{id:016x}");
         if loaded.record.changed_ms().is_some() {
-            let is_restored =
-                loaded.record.entry(&id).is_some() || loaded.record.shares_history_with(&backup);
-            if known.is_deleted() || !is_restored || !loaded.record.covers(&backup) {
+            let has_entry = loaded.record.entry(&id).is_some();
+            let is_restored = match known.is_deleted() {
+                // A restore was interrupted before it allowed the tenant. Any token is one that a deletion has left.
+                true => has_entry && loaded.record.account.iter().all(|it| it.tokens.is_empty()),
+                false => has_entry || loaded.record.shares_history_with(&backup),
+            };
+            if !is_restored || !loaded.record.covers(&backup) {
                 let why = "this id has an account or settings, which may be those of another customer; to replace them, delete the tenant again first";
                 return Err(invalid("", why));
             }
-            warn("The tenant is restored already. Its later changes stay.");
+            if known.is_deleted() {
+                plan.response.is_changed = true;
+            } else {
+                warn("The tenant is restored already. Its later changes stay.");
+            }
             // The earlier restore may have left out the tenant's own settings.
             return self.plan_merge(tenant, &loaded, backup, plan);
         }
         // A customer that sends through a gateway, or with a credential from a file, needs no record.
         if known.allowed_ms > saved.allowed_ms && !is_same_customer {
-            let why = "this id was allowed again after the backup, so another customer may have got it. If none has, as after an interrupted restore or your own \"tenant allow\", add --same-customer (in the API, same_customer=true)";
+            let why = "this id was allowed again after the backup, so another customer may have got it. If none has, as after your own \"tenant allow\", add --same-customer (in the API, same_customer=true)";
             return Err(invalid("", why));
         }
         if is_suspended {
@@ -377,7 +385,7 @@ impl OperatorOverrides {
 }
 
 /// Returns the record and the tombstone in a tenant's part.
-fn read_part(part: &BackupPart) -> Result<(Record, Tombstone), UserOverridesError> {
+pub(super) fn read_part(part: &BackupPart) -> Result<(Record, Tombstone), UserOverridesError> {
     let backup: Record = record::parse(part.content.as_bytes())
         .map_err(|problems| invalid("content", problems.summary()))?;
     // Later changes are checked against the last entry, so that must not differ from what is checked here.

@@ -57,6 +57,19 @@ impl UsageStore {
         blocking(move || Ok(String::from_utf8_lossy(&tables.encode()?).into_owned())).await
     }
 
+    /// Returns whether the part `later` lacks tallies of the part `earlier`. Parts with plans have no tallies.
+    pub(crate) fn part_lacks(later: &str, earlier: &str) -> bool {
+        let decode = |content: &str| ByKind::<Table>::decode(Some(content.as_bytes()));
+        let (Ok(later), Ok(mut earlier)) = (decode(later), decode(earlier)) else {
+            return false;
+        };
+        Kind::ALL.into_iter().any(|kind| {
+            let mut raised = later[kind].clone();
+            raise_table(&mut raised, std::mem::take(&mut earlier[kind]));
+            raised != later[kind]
+        })
+    }
+
     /// Raises the stored usage to that of a part, and returns whether any was lower. With `only`, it leaves out the
     /// other tenants. The caller must be a job. Cancel-safe.
     ///

@@ -112,6 +112,7 @@ impl TenantDeletionService {
                  day",
             ));
         }
+        self.refresh_record(&tenant).await;
         Ok(self.allow_here(&tenant, command.allowed_ms).await?)
     }
 

@@ -157,6 +157,15 @@ impl TenantDeletionService {
             return Ok(());
         }
         let stored = self.exchange_tombstones().await?;
+        let rejected = Vec::from_iter(self.0.guard.stored.read().keys().cloned());
+        for tenant in rejected {
+            if stored
+                .get(tenant.as_str())
+                .is_some_and(|it| !it.is_deleted())
+            {
+                self.refresh_record(&tenant).await;
+            }
+        }
         self.follow(&stored);
         // The effect of these tombstones depends on the clock, or on a record that can change.
         let has_account =

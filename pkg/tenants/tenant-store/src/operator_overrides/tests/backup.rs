@@ -23,6 +23,7 @@ struct Model {
 impl Process {
     pub(super) async fn export(&self) -> BackupPart {
         BackupPart {
+            name: "tenant/acme".to_owned(),
             content: self.api.export(&acme()).await.unwrap(),
             ..BackupPart::default()
         }
@@ -629,4 +630,41 @@ async fn repeated_restore_adds_own_settings_that_were_left_out_and_nothing_else(
 
     target.set_own(30, Some(Attribution::default())).await;
     assert_eq!(target.restore(&part, ALLOWED).await, Ok(false));
+}
+
+#[tokio::test]
+async fn restore_that_has_not_allowed_the_tenant_can_be_repeated_unless_a_token_is_left() {
+    let (_root, processes) = two_installations().await;
+    let (source, target) = (&processes[0], &processes[1]);
+    source.suspend().await;
+    let part = source.export().await;
+    for _ in 0..2 {
+        assert_eq!(target.restore(&part, DELETED).await, Ok(true));
+    }
+    target.step(issue()).await;
+    let error = target.restore(&part, DELETED).await.unwrap_err();
+    assert!(error.contains("delete the tenant again"), "{error}");
+}
+
+#[tokio::test]
+async fn tenant_that_was_created_again_lacks_the_changes_of_a_backup_until_its_import() {
+    let (_root, processes) = two_installations().await;
+    let (source, target) = (&processes[0], &processes[1]);
+    source.set(series(100), None).await;
+    target.set(series(100), None).await;
+    let earlier = [source.export().await];
+    let lacks = |later| !Losses::between(&earlier, &[later]).histories.is_empty();
+    assert!(lacks(target.export().await));
+    assert!(!lacks(BackupPart {
+        deleted_ms: 5,
+        ..target.export().await
+    }));
+    target.import(&earlier[0]).await;
+    assert!(!lacks(target.export().await));
+    // These changes drop the backup's entry from the history.
+    for limit in 1..110 {
+        source.limits_at(limit);
+        source.set(series(limit), None).await;
+    }
+    assert!(!lacks(source.export().await));
 }
