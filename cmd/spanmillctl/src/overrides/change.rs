@@ -25,6 +25,9 @@ use crate::options::Output;
 /// Added to the usual timeout, because the server repeats a change that conflicts with another.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(40);
 
+/// The `If-Match` of a patch that must fail if its tenant has been deleted meanwhile.
+pub(super) const NOT_DELETED: &str = "*";
+
 /// Changes settings of one tenant or of many on all nodes, and keeps their other settings
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Set {

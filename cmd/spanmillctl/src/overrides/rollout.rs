@@ -12,7 +12,7 @@ use anyhow::{Context as _, ensure};
 use api::overrides::{ChangeRequest, UndoRequest};
 use reqwest::Method;
 
-use super::change::{Mode, overrides_path, undo_request};
+use super::change::{Mode, NOT_DELETED, overrides_path, undo_request};
 use super::later_changes::{self, LaterChanges, author_of};
 use super::report::{BATCH, Report, some_of};
 use super::selection::{Listing, Selection};
@@ -426,5 +426,6 @@ fn count_in_force(changed: &BTreeMap<String, Changed>) -> usize {
 
 fn patch(mode: Mode, tenant: &str, change: &ChangeRequest) -> anyhow::Result<Request> {
     mode.request(&overrides_path(tenant))
+        .if_match(Some(NOT_DELETED.to_owned()))
         .json(Method::PATCH, change)
 }

@@ -15,7 +15,7 @@ use reqwest::Method;
 use serde_json::{Map, Value};
 use tenant_store::Reconciliation;
 
-use super::change::{Mode, named_entries, overrides_path, record_path};
+use super::change::{Mode, NOT_DELETED, named_entries, overrides_path, record_path};
 use super::report::{Report, some_of};
 use super::selection::Listing;
 use super::{plans, typed_settings};
@@ -402,6 +402,10 @@ async fn send(report: &mut Report, client: &ApiClient, steps: &Steps, mode: Mode
             )
         } else if step.version.is_none() && TenantId::parse(tenant).is_err() {
             request("create").json(Method::POST, &step.change)
+        } else if step.version.is_none() {
+            request("overrides")
+                .if_match(Some(NOT_DELETED.to_owned()))
+                .json(Method::PATCH, &step.change)
         } else {
             request("overrides").json(Method::PATCH, &step.change)
         }

@@ -8,6 +8,7 @@ pub(crate) mod usage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::accounts::TenantState;
 use api::overrides::{
     ChangeRequest, ChangeResponse, HistoryResponse, OverridesResponse, RollbackRequest, UndoRequest,
 };
@@ -140,6 +141,15 @@ impl OperatorApi {
         if_match: Option<IfMatch>,
         origin: &RequestOrigin,
     ) -> Result<ChangeResponse, Rejection> {
+        // With this condition, a rollout leaves no settings for the next customer who gets the id.
+        if matches!(
+            (&change, &if_match),
+            (OperatorChange::Patch(_), Some(IfMatch::Any))
+        ) && self.tenants.state(tenant) == TenantState::Deleted
+        {
+            let why = "this tenant was deleted, so it is not changed";
+            return Err(Rejection::new(StatusCode::PRECONDITION_FAILED, why));
+        }
         let author = origin.attribution(change.comment())?;
         self.check_upgraded(tenant)?;
         let (layer, id) = (self.layer.clone(), tenant.clone());
