@@ -15,6 +15,7 @@ use spanmill_integration::{Spanmill, eventually, python};
 
 mod accounts;
 mod backup;
+mod changes;
 mod cluster;
 mod people;
 mod plans;

@@ -13,6 +13,7 @@ mod api_client;
 mod backup;
 mod cardinality;
 mod certificates;
+mod changes;
 mod check_config;
 mod cluster_secret;
 mod compare;
@@ -56,6 +57,8 @@ enum Command {
     #[command(arg = options::hidden_tenant())]
     Backup(backup::Args),
     Cardinality(cardinality::Args),
+    #[command(arg = options::hidden_tenant())]
+    Changes(changes::Args),
     CheckConfig(check_config::Args),
     #[command(arg = options::hidden_tenant())]
     Compare(Box<compare::Args>),
@@ -113,6 +116,7 @@ impl Args {
             Command::Ready => target.url = target.url.or_else(|| variable("SPANMILL_READY_URL")),
             // With --tenant, users would expect these commands to leave other tenants out.
             Command::Backup(_)
+            | Command::Changes(_)
             | Command::Compare(_)
             | Command::LogLevel(_)
             | Command::Plans(_)
@@ -162,6 +166,7 @@ fn run(args: Args) -> anyhow::Result<(String, ExitCode)> {
     let text = match args.command {
         Command::Backup(args) => block_on(backup::run(&args, &client()?)),
         Command::Cardinality(args) => block_on(cardinality::run(&args, &client()?)),
+        Command::Changes(args) => block_on(changes::run(&args, &client()?)),
         Command::CheckConfig(args) => check_config::run(&args),
         Command::Compare(args) => return block_on(compare::run(&args)),
         Command::Convert(args) => convert::run(&args),

@@ -8,7 +8,7 @@ use crate::api_client::{ApiClient, Request};
 use crate::options::{Output, TenantArgument};
 
 mod change;
-mod change_text;
+pub(crate) mod change_text;
 mod later_changes;
 mod merge_patch;
 pub(crate) mod plans;

@@ -73,13 +73,18 @@ pub(super) fn history(response: &HistoryResponse) -> String {
 }
 
 fn entry(entry: &HistoryEntry) -> String {
-    let HistoryEntry {
-        version,
-        time,
-        action,
-        ..
-    } = entry;
-    let mut line = format!("version {version}{}, {time}, {action}", layer(entry.layer));
+    let (version, layer) = (entry.version, layer(entry.layer));
+    format!(
+        "version {version}{layer}, {}{}",
+        heading(entry),
+        entry_changes(entry)
+    )
+}
+
+/// Formats the line with the time, the action, the author and the comment of an entry.
+pub(crate) fn heading(entry: &HistoryEntry) -> String {
+    let HistoryEntry { time, action, .. } = entry;
+    let mut line = format!("{time}, {action}");
     if let Some(name) = &entry.name {
         let _ = write!(line, " {name}");
     }
@@ -96,7 +101,12 @@ fn entry(entry: &HistoryEntry) -> String {
     if !entry.comment.is_empty() {
         let _ = write!(line, ": {}", entry.comment);
     }
-    let mut text = printable(&line) + "\n";
+    printable(&line) + "\n"
+}
+
+/// Formats the changed settings of an entry, and its expiry.
+pub(crate) fn entry_changes(entry: &HistoryEntry) -> String {
+    let mut text = String::new();
     add_changes(&mut text, &entry.changes, entry.expires_at.as_deref());
     text
 }

@@ -8,9 +8,7 @@ use std::collections::BTreeSet;
 use api::condition::{DeliveryState, LimitState, LimitUse};
 use api::processors::{DiscardReason, Processor};
 use api::tenants::TenantResponse;
-
-/// The text between a comment and the symptoms.
-const MARK: &str = "[before: ";
+use tenant_store::SYMPTOMS_MARK as MARK;
 
 /// The start of the items that say what a tenant has: a processor, or the percentage that passes some rules.
 const HAS: &str = "has ";

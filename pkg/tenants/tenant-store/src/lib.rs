@@ -34,6 +34,7 @@ pub use dependencies::StoredLayersDependencies;
 pub use metrics::TenantStoreMetrics;
 pub use operator_overrides::{
     DryRun, ImportPlan, Losses, OperatorChange, OperatorOverrides, ProposedLayer, Reconciliation,
+    SYMPTOMS_MARK,
 };
 pub use store_identity::StoreIdentity;
 pub use stored_layers::StoredLayers;

@@ -13,6 +13,7 @@ mod list_edits;
 mod own_tokens;
 mod plans;
 mod proposal;
+mod recent_changes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,6 +48,7 @@ pub use self::backup::ImportPlan;
 pub use self::backup_losses::Losses;
 pub use self::desired_settings::Reconciliation;
 pub use self::proposal::ProposedLayer;
+pub use self::recent_changes::SYMPTOMS_MARK;
 
 /// The settings that the operator changes. Clones share them and are cheap.
 #[derive(Clone, Debug)]

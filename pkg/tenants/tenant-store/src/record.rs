@@ -5,6 +5,7 @@
 
 mod merge;
 pub(crate) mod named_change;
+mod recent_entries;
 pub(crate) mod timed_settings;
 
 use std::time::{Duration, UNIX_EPOCH};
@@ -262,21 +263,29 @@ impl Record {
     /// Returns the history, newest first.
     pub(crate) fn into_history(mut self) -> Result<Vec<HistoryEntry>, scheduler::Stopped> {
         self.trim_layers();
-        let (mut history, empty) = (Vec::new(), TimedSettings::default());
+        let mut history = Vec::new();
         for layer in [ChangedLayer::Operator, ChangedLayer::Api] {
-            let mut before = &empty;
-            for entry in self.entries(layer) {
+            for (entry, before) in self.steps(layer) {
                 scheduler::checkpoint()?;
-                if entry.author.is_tenant {
-                    // It changed no settings, and the entries before it may be dropped.
-                    before = &entry.settings;
-                }
-                history.extend((!entry.is_baseline).then(|| entry.describe(before)));
-                before = &entry.settings;
+                history.push(entry.describe(before));
             }
         }
         history.sort_by_key(|entry| std::cmp::Reverse(entry.version));
         Ok(history)
+    }
+
+    /// Returns the changes of a layer, oldest first, each with the settings before it.
+    fn steps(&self, layer: ChangedLayer) -> Vec<(&Entry, Option<&TimedSettings>)> {
+        let (mut steps, mut before) = (Vec::new(), None);
+        for entry in self.entries(layer) {
+            if entry.author.is_tenant {
+                // It changed no settings, and the entries before it may be dropped.
+                before = Some(&entry.settings);
+            }
+            steps.extend((!entry.is_baseline).then_some((entry, before)));
+            before = Some(&entry.settings);
+        }
+        steps
     }
 
     fn entries(&self, layer: ChangedLayer) -> impl DoubleEndedIterator<Item = &Entry> {
@@ -328,7 +337,7 @@ impl Entry {
         self.layer == layer && self.replaces.is_none()
     }
 
-    fn describe(&self, before: &TimedSettings) -> HistoryEntry {
+    fn describe(&self, before: Option<&TimedSettings>) -> HistoryEntry {
         HistoryEntry {
             version: self.version,
             time: rfc3339(self.time_ms),
@@ -346,7 +355,7 @@ impl Entry {
             credential: self.author.credential.clone(),
             comment: self.author.comment.clone(),
             expires_at: self.expires_ms.map(rfc3339),
-            changes: difference(before, &self.settings),
+            changes: difference(before.unwrap_or(&TimedSettings::default()), &self.settings),
         }
     }
 }

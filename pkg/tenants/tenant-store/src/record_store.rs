@@ -2,6 +2,7 @@
 
 mod account_notice;
 pub(crate) mod applied_layer;
+pub(crate) mod change_times;
 
 use std::error::Error;
 use std::sync::Arc;
@@ -248,8 +249,10 @@ impl RecordStore {
             .filter(|entry| entry.replaces.is_none())
             .map(|entry| entry.version);
         if number.is_some() {
-            // Readers confirm the entry themselves. This write only keeps it if a node without history writes next.
-            let _ = self.write_history(tenant, loaded).await;
+            // Readers confirm the entry themselves. This write keeps it if a node without history writes next, and
+            // puts it on the lists of recent changes of all nodes.
+            let bytes = encode(loaded.record).await?;
+            let _ = Box::pin(self.follower.publish(tenant, loaded.stored.as_ref(), bytes)).await;
         }
         Ok(number)
     }

@@ -9,6 +9,7 @@ pub mod accounts;
 pub mod attention;
 pub mod backup;
 pub mod billing;
+pub mod changes;
 pub mod condition;
 pub mod environments;
 pub mod failures;

@@ -35,6 +35,7 @@ pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         crate::tenants::health_routes().operations,
         crate::log_level::api_routes().operations,
         crate::tenants::api_routes().operations,
+        crate::operator_api::changes::api_routes().operations,
         crate::operator_api::usage::api_routes().operations,
         crate::operator_api::accounts::api_routes().operations,
         crate::delete_tenant::api_routes().operations,

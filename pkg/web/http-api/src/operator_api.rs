@@ -2,6 +2,7 @@
 //! Its modules add accounts, plans and usage. On the admin listener, and with authentication also on the HTTP API.
 
 pub(crate) mod accounts;
+pub(crate) mod changes;
 pub(crate) mod plans;
 pub(crate) mod usage;
 
@@ -85,6 +86,7 @@ pub fn routes(api: Option<OperatorApi>) -> Router {
     api_routes()
         .router
         .merge(accounts::api_routes().router)
+        .merge(changes::api_routes().router)
         .merge(plans::api_routes().router)
         .merge(usage::api_routes().router)
         .layer(axum::middleware::map_response(add_retry_after))

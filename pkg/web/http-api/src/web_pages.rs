@@ -2,6 +2,7 @@
 //! HTML.
 
 mod account_form;
+mod changes;
 mod denied;
 mod own_forms;
 mod receiver_urls;
@@ -160,6 +161,7 @@ fn operator_pages() -> RouteTable<Ui> {
     own_forms::pages()
         .get("/attention", Access::Staff, start_page::attention)
         .get("/tenants", Access::Staff, tenants)
+        .get(ui::changes::PATH, Access::Staff, changes::page)
         .get(ui::usage::PATH, Access::Staff, usage)
         .get("/tenant", Access::ViewerOrStaff, tenant)
         .get(ui::account::PATH, Access::Staff, account_form::show)

@@ -11,6 +11,7 @@ pub mod account;
 pub mod assets;
 pub mod attention;
 pub mod change_settings;
+pub mod changes;
 pub mod chart;
 pub mod cluster;
 pub mod discards;

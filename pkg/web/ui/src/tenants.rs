@@ -78,6 +78,7 @@ pub fn page(frame: &Frame, response: &TenantsResponse, view: &View) -> String {
             "."
             @if view.has_store && !frame.is_read_only { " " a href=(account::PATH) { "Create a tenant" } "." }
             @if view.has_store { " " a href=(crate::usage::PATH) { "Usage by month" } "." }
+            @if view.has_store { " " a href=(crate::changes::PATH) { "Recent changes" } "." }
         } }
         div #(TABLE) data-live {
             @if response.tenants.is_empty() && (search.is_some() || view.state.is_some()) {

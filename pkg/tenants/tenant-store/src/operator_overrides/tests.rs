@@ -23,6 +23,7 @@ mod named_changes;
 mod older_store;
 mod own_tokens;
 mod plans;
+mod recent_changes;
 
 const HOUR_NANOS: u64 = 3_600_000_000_000;
 

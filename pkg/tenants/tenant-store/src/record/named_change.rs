@@ -117,7 +117,7 @@ impl Record {
 impl Entry {
     /// Returns [`CHANGE`] or [`UNDO`], and the name.
     pub(super) fn label(&self) -> Option<(&str, &str)> {
-        self.id.split_once(' ')?.1.split_once(' ')
+        label_of(&self.id)
     }
 
     pub(super) fn is_undo(&self) -> bool {
@@ -128,4 +128,9 @@ impl Entry {
 /// Returns the id of an entry with a label.
 pub(crate) fn labelled(id: &str, kind: &str, name: &str) -> String {
     format!("{id} {kind} {name}")
+}
+
+/// Returns [`CHANGE`] or [`UNDO`] and the name, if the id of an entry has a label.
+pub(crate) fn label_of(id: &str) -> Option<(&str, &str)> {
+    id.split_once(' ')?.1.split_once(' ')
 }

@@ -13,12 +13,14 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use settings::Problems;
 
+use super::change_times::{ChangeTimes, Label, TenantTimes};
 use crate::accounts::Account;
 use crate::accounts::applied_accounts::Accounts;
 use crate::accounts::watermarks::RecordTimes;
 use crate::dependencies::StoredLayersDependencies;
 use crate::follower::StoredLayer;
 use crate::follower::local_copy::LostChanges;
+use crate::record::named_change::label_of;
 use crate::record::timed_settings::TimedSettings;
 use crate::record::{FORMAT_WITH_ACCOUNT, parse};
 
@@ -29,6 +31,7 @@ const LOG_TARGET: &str = "spanmill_overrides::operator_overrides::applied_layer"
 pub(crate) const COPY_FILE: &str = "operator-overrides.json";
 
 /// Number of the operator's last changes that a copy names, so that nodes can order their copies without clocks.
+/// A node also remembers this many named changes of each tenant.
 const COPIED_CHANGES: usize = 8;
 
 /// The operator's settings of all tenants.
@@ -36,6 +39,7 @@ const COPIED_CHANGES: usize = 8;
 pub(crate) struct AppliedLayer {
     pub(crate) clock: Clock,
     pub(crate) accounts: Arc<Accounts>,
+    pub(crate) change_times: ChangeTimes,
     overrides: Overrides,
     /// The settings that have temporary changes. Locked while `overrides` is updated, so that an expiry cannot
     /// overwrite a newer document.
@@ -82,6 +86,11 @@ impl EntryTime {
     fn changed_ms(&self) -> Option<i64> {
         (self.layer == ChangedLayer::Operator && !self.id.is_empty()).then_some(self.time_ms)
     }
+
+    /// Returns the time of a change without a name, in either layer.
+    fn unnamed_ms(&self) -> Option<i64> {
+        (!self.id.is_empty() && label_of(&self.id).is_none()).then_some(self.time_ms)
+    }
 }
 
 impl AppliedRecord {
@@ -91,6 +100,15 @@ impl AppliedRecord {
         RecordTimes {
             changed_ms: changes.max().unwrap_or(0),
             resumed_ms: resumptions.map(|it| it.time_ms).max().unwrap_or(0),
+        }
+    }
+
+    fn change_times(&self) -> TenantTimes {
+        let label = |it: &EntryTime| Some((Label::new(label_of(&it.id)?), it.time_ms));
+        let labels = self.history.iter().rev().filter_map(label);
+        TenantTimes {
+            unnamed_ms: self.history.iter().filter_map(EntryTime::unnamed_ms).max(),
+            labels: labels.take(COPIED_CHANGES).collect(),
         }
     }
 
@@ -105,6 +123,7 @@ impl AppliedLayer {
         Self {
             clock: dependencies.clock.clone(),
             accounts: Arc::default(),
+            change_times: ChangeTimes::default(),
             overrides: dependencies.overrides.clone(),
             expiring: Mutex::default(),
         }
@@ -149,11 +168,26 @@ impl StoredLayer for AppliedLayer {
     fn abridge(bytes: &[u8]) -> String {
         let abridged = serde_json::from_slice(bytes).and_then(|mut record: AbridgedRecord| {
             let history = &mut record.history;
-            let watermark = history.iter().max_by_key(|it| it.changed_ms()).cloned();
-            history.retain(|it| it.changed_ms().is_some());
-            history.drain(..history.len().saturating_sub(COPIED_CHANGES));
-            if let Some(watermark) = watermark.filter(|it| !history.contains(it)) {
-                history.insert(0, watermark);
+            let last = |time: fn(&EntryTime) -> Option<i64>| {
+                let with_time = history.iter().filter(|it| time(it).is_some());
+                with_time.max_by_key(|it| time(it)).cloned()
+            };
+            let marks = [last(EntryTime::changed_ms), last(EntryTime::unnamed_ms)];
+            let (mut changes, mut labels) = (0, 0);
+            history.reverse();
+            history.retain(|it| {
+                let (is_change, has_label) =
+                    (it.changed_ms().is_some(), label_of(&it.id).is_some());
+                changes += usize::from(is_change);
+                labels += usize::from(has_label);
+                (is_change && changes <= COPIED_CHANGES) || (has_label && labels <= COPIED_CHANGES)
+            });
+            history.reverse();
+            // They go to the front, because the last entry orders two copies.
+            for mark in marks.into_iter().flatten() {
+                if !history.contains(&mark) {
+                    history.insert(0, mark);
+                }
             }
             serde_json::to_string(&record)
         });
@@ -200,6 +234,8 @@ impl StoredLayer for AppliedLayer {
         let mut merged = Vec::new();
         for (tenant, record) in documents {
             let times = record.as_ref().map(AppliedRecord::times);
+            self.change_times
+                .set(&tenant, record.as_ref().map(AppliedRecord::change_times));
             let AppliedRecord {
                 mut settings,
                 mut account,

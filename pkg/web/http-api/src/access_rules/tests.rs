@@ -36,7 +36,9 @@ const ROUTES: &str = "
     Api              staff         operator      /usage
     Api              staff         operator      /account
     Api              staff         operator      /change-settings
+    Api              staff         operator      /changes
     Api              staff         operator      /cluster
+    Api              staff         operator      /api/v1/changes
     Api              staff         operator      /api/v1/cluster
     Api              staff         operator      /api/v1/attention
     Api              staff         operator      /api/v1/kafka

@@ -50,21 +50,7 @@ fn row(frame: &Frame, entry: &HistoryEntry, is_current: bool) -> Markup {
         td {
             @if entry.layer == ChangedLayer::Api { span.tag { "tenant's own settings" } " " }
             @if let Some(name) = &entry.name { span.tag { (name) } " " }
-            @match (entry.action.as_str(), entry.of_version) {
-                ("rollback", Some(earlier)) => { "Went back to version " (earlier) ". " }
-                ("expiry", Some(earlier)) => { "The change of version " (earlier) " expired. " }
-                ("undo", _) => { "Undid the change with this name. " }
-                ("found", _) => { "Found in the store. " }
-                ("create", _) => { "Created the tenant. " }
-                ("suspend", _) => { "Suspended the tenant. " }
-                ("resume", _) => { "Resumed the tenant. " }
-                ("issue_token", _) => { "Issued a token. " }
-                ("rotate_token", _) => { "Rotated a token. " }
-                ("revoke_token", _) => { "Revoked a token. " }
-                _ => {}
-            }
-            @if !entry.comment.is_empty() { q { bdi { (entry.comment) } } " " }
-            @if let Some(time) = &entry.expires_at { span.dim { "until " (date(time)) } }
+            (description(entry))
             (difference(&entry.changes))
         }
         td.actions {
@@ -77,8 +63,29 @@ fn row(frame: &Frame, entry: &HistoryEntry, is_current: bool) -> Markup {
     } }
 }
 
+/// Renders the action of an entry, its comment and its expiry.
+pub(crate) fn description(entry: &HistoryEntry) -> Markup {
+    html! {
+        @match (entry.action.as_str(), entry.of_version) {
+            ("rollback", Some(earlier)) => { "Went back to version " (earlier) ". " }
+            ("expiry", Some(earlier)) => { "The change of version " (earlier) " expired. " }
+            ("undo", _) => { "Undid the change with this name. " }
+            ("found", _) => { "Found in the store. " }
+            ("create", _) => { "Created the tenant. " }
+            ("suspend", _) => { "Suspended the tenant. " }
+            ("resume", _) => { "Resumed the tenant. " }
+            ("issue_token", _) => { "Issued a token. " }
+            ("rotate_token", _) => { "Rotated a token. " }
+            ("revoke_token", _) => { "Revoked a token. " }
+            _ => {}
+        }
+        @if !entry.comment.is_empty() { q { bdi { (entry.comment) } } " " }
+        @if let Some(time) = &entry.expires_at { span.dim { "until " (date(time)) } }
+    }
+}
+
 /// Renders changed settings, one on each line.
-pub(super) fn difference(changes: &[SettingChange]) -> Markup {
+pub(crate) fn difference(changes: &[SettingChange]) -> Markup {
     html! {
         @for change in changes.iter().take(MAX_SETTINGS) {
             div.changed { code { (change.path) } ": " (value(change.before.as_ref())) " → " strong { (value(change.after.as_ref())) } }

@@ -1,0 +1,149 @@
+//! An index in memory of the times at which tenants were changed. It tells which few records have the latest changes.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
+use model::TenantId;
+use parking_lot::RwLock;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::record::named_change::UNDO;
+
+/// Number of tenants that are listed for a name.
+const LISTED_TENANTS: usize = 10;
+
+/// The last changes of each tenant.
+#[derive(Debug, Default)]
+pub(crate) struct ChangeTimes(RwLock<HashMap<TenantId, TenantTimes>>);
+
+/// A named change or its undo. The hash takes less memory than the name, which the record has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Label {
+    name_hash: u64,
+    is_undo: bool,
+}
+
+/// The changes with one label, or the last change of a tenant without one.
+#[derive(Debug, Default)]
+pub(crate) struct Candidate {
+    pub(crate) label: Option<Label>,
+    /// The tenants that were changed last, newest first, with their times in milliseconds since the Unix epoch.
+    pub(crate) tenants: Vec<(Reverse<i64>, TenantId)>,
+    pub(crate) total: usize,
+    pub(crate) plans: usize,
+    pub(crate) undone: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TenantTimes {
+    /// The time of the last change without a name, in either layer.
+    pub(super) unnamed_ms: Option<i64>,
+    /// Newest first.
+    pub(super) labels: Box<[(Label, i64)]>,
+}
+
+impl Label {
+    pub(crate) fn new((kind, name): (&str, &str)) -> Self {
+        Self {
+            name_hash: xxh3_64(name.as_bytes()),
+            is_undo: kind == UNDO,
+        }
+    }
+}
+
+impl Candidate {
+    /// Returns the time of its last change.
+    pub(crate) fn time_ms(&self) -> i64 {
+        self.tenants.first().map_or(0, |(Reverse(time), _)| *time)
+    }
+}
+
+impl ChangeTimes {
+    pub(super) fn set(&self, tenant: &TenantId, times: Option<TenantTimes>) {
+        match times {
+            Some(times) => self.0.write().insert(tenant.clone(), times),
+            None => self.0.write().remove(tenant),
+        };
+    }
+
+    /// Returns up to `limit` candidates, newest first.
+    pub(crate) fn newest(&self, limit: usize, is_only_named: bool) -> Vec<Candidate> {
+        let (mut named, mut unnamed) = (HashMap::<_, Candidate>::new(), Vec::new());
+        for (tenant, times) in self.0.read().iter() {
+            if let Some(time_ms) = times.unnamed_ms.filter(|_| !is_only_named) {
+                keep_newest(&mut unnamed, limit, time_ms, tenant);
+            }
+            for (index, (label, time_ms)) in times.labels.iter().enumerate() {
+                let later = times.labels.iter().take(index).map(|it| it.0);
+                let mut later = later.filter(|it| it.name_hash == label.name_hash);
+                if !later.clone().any(|it| it == *label) {
+                    let candidate = named.entry(*label).or_default();
+                    candidate.label = Some(*label);
+                    candidate.total += 1;
+                    candidate.plans += usize::from(tenant.plan_name().is_some());
+                    candidate.undone += usize::from(later.any(|it| it.is_undo));
+                    keep_newest(&mut candidate.tenants, LISTED_TENANTS, *time_ms, tenant);
+                }
+            }
+        }
+        let unnamed = unnamed.into_iter().map(|tenant| Candidate {
+            total: 1,
+            plans: tenant.1.plan_name().is_some().into(),
+            tenants: vec![tenant],
+            ..Candidate::default()
+        });
+        let mut all = Vec::from_iter(unnamed.chain(named.into_values()));
+        all.sort_by_key(|it| (Reverse(it.time_ms()), it.label));
+        all.truncate(limit);
+        all
+    }
+}
+
+/// Inserts a tenant into a sorted list of at most `limit` tenants.
+fn keep_newest(
+    list: &mut Vec<(Reverse<i64>, TenantId)>,
+    limit: usize,
+    time_ms: i64,
+    tenant: &TenantId,
+) {
+    let place = list.partition_point(|(time, id)| (*time, id) < (Reverse(time_ms), tenant));
+    if place < limit {
+        list.insert(place, (Reverse(time_ms), tenant.clone()));
+        list.truncate(limit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::named_change::CHANGE;
+
+    #[test]
+    fn many_tenants_give_few_candidates() {
+        let times = ChangeTimes::default();
+        let [change, undo] = [CHANGE, UNDO].map(|kind| Label::new((kind, "low")));
+        for index in 0..100_000 {
+            let undone = (index < 7).then_some((undo, 300_000 + index));
+            let labels = undone.into_iter().chain([(change, 100_000 + index)]);
+            let of_tenant = TenantTimes {
+                unnamed_ms: Some(index),
+                labels: labels.collect(),
+            };
+            times.set(
+                &TenantId::parse(&format!("t{index}")).unwrap(),
+                Some(of_tenant),
+            );
+        }
+        let newest = times.newest(4, false);
+        let summary = |it: &Candidate| (it.time_ms(), it.tenants.len(), it.total, it.undone);
+        assert_eq!(
+            Vec::from_iter(newest.iter().map(summary)),
+            [
+                (300_006, 7, 7, 0),
+                (199_999, 10, 100_000, 7),
+                (99_999, 1, 1, 0),
+                (99_998, 1, 1, 0)
+            ]
+        );
+    }
+}
