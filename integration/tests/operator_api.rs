@@ -19,6 +19,7 @@ mod changes;
 mod cluster;
 mod people;
 mod plans;
+mod random_admins;
 mod rollouts;
 mod self_service;
 mod start_in_outage;
