@@ -375,6 +375,21 @@ async fn restore_lets_no_span_of_a_suspended_tenant_in() -> anyhow::Result<()> {
 
     control(&url, &restore).await?;
     expect(push(&otlp, "acme", OPERATORS), 403, "suspended").await?;
+    spanmill.stop().await?;
+
+    // The same store as after a crash between the record and the readmission, and a node with an empty disk.
+    let key = model::TenantId::parse("tenants")?.directory();
+    let path = store.path().join("@deletions").join(key);
+    let path = path.join("deletions.json");
+    let mut deletions: Value = serde_json::from_slice(&fs::read(&path)?)?;
+    deletions["tenants"]["acme"]["allowed_ms"] = json!(0);
+    fs::write(&path, deletions.to_string())?;
+    let builder = Spanmill::builder().config(&config.to_string());
+    let spanmill = builder.start().await?;
+    let (url, otlp) = (spanmill.admin(""), spanmill.otlp_http());
+    expect(push(&otlp, "acme", OPERATORS), 403, "deleted").await?;
+    control(&url, &restore).await?;
+    expect(push(&otlp, "acme", OPERATORS), 403, "suspended").await?;
     spanmill.stop().await.map(drop)
 }
 

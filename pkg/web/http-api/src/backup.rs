@@ -284,13 +284,17 @@ async fn restore(
     let (is_dry_run, is_same_customer) = (query.dry_run, query.same_customer);
     let known = deletion.tombstone(tenant).await.map_err(unavailable)?;
     let author = origin.attribution("Restored from a backup, without tokens.")?;
-    let (layer, id, restorer) = (api.layer.clone(), tenant.clone(), author.clone());
-    let work = Box::pin(async move {
-        layer
-            .plan_restore(&id, &part, known, is_same_customer, &restorer)
-            .await
-    });
-    let mut plan = api.scheduler.run(OPERATORS, CHANGE, work).await??;
+    let make_plan = || {
+        let (layer, id, restorer) = (api.layer.clone(), tenant.clone(), author.clone());
+        let part = part.clone();
+        let work = Box::pin(async move {
+            layer
+                .plan_restore(&id, &part, known, is_same_customer, &restorer)
+                .await
+        });
+        api.scheduler.run(OPERATORS, CHANGE, work)
+    };
+    let plan = make_plan().await??;
     query.check_settings(&plan.response)?;
     if is_dry_run || !plan.response.is_changed {
         return Ok(plan.response);
@@ -306,6 +310,8 @@ async fn restore(
         let why = "this node has not learned of the deletion yet; try again in ten seconds";
         return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, why));
     }
+    // Completing the deletion on this node can have removed the record of an interrupted restore.
+    let mut plan = make_plan().await??;
     // The record comes first, so that no span arrives without the tenant's suspension, limits and destinations.
     api.layer.import(tenant, &plan, &author).await?;
     if let Some(command) = command {

@@ -43,7 +43,9 @@ impl<'a> Losses<'a> {
                 }
                 _ => losses.months.extend(month_of(part).filter(|month| {
                     Some(*month) >= first_month
-                        && new.is_none_or(|new| UsageStore::part_lacks(&new.content, &part.content))
+                        && new.is_none_or(|new| {
+                            UsageStore::part_lacks(&part.name, &new.content, &part.content)
+                        })
                 })),
             }
         }
@@ -70,6 +72,26 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn days_of_plans_and_suspensions_are_lost_unless_the_later_backup_has_them() {
+        let part = |plan_days: u32, suspended_days: u32| {
+            let observation = json!({"is_customer": true, "since_ms": 5, "plan": "pro"});
+            let [usage, suspensions] =
+                [plan_days, suspended_days].map(|days| json!({"acme": [[observation, days]]}));
+            [BackupPart {
+                name: "usage/2026-03-plans".to_owned(),
+                content: json!({"format": 1, "usage": usage, "suspensions": suspensions})
+                    .to_string(),
+                ..BackupPart::default()
+            }]
+        };
+        let earlier = part(0b111, 0b110);
+        let is_lost = |later: [BackupPart; 1]| !Losses::between(&earlier, &later).months.is_empty();
+        assert!(!is_lost(part(0b1111, 0b110)));
+        assert!(is_lost(part(0b11, 0b110)));
+        assert!(is_lost(part(0b111, 0b10)));
+    }
 
     #[test]
     fn usage_is_lost_unless_its_tallies_have_grown_or_expired() {

@@ -1,7 +1,7 @@
 //! An index in memory of the times at which tenants were changed. It tells which few records have the latest changes.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use model::TenantId;
 use parking_lot::RwLock;
@@ -68,7 +68,10 @@ impl ChangeTimes {
 
     /// Returns up to `limit` candidates, newest first.
     pub(crate) fn newest(&self, limit: usize, is_only_named: bool) -> Vec<Candidate> {
-        let (mut named, mut unnamed) = (HashMap::<_, Candidate>::new(), Vec::new());
+        let labels = self.newest_labels(limit).into_iter();
+        let mut named =
+            HashMap::<_, Candidate>::from_iter(labels.map(|it| (it, Candidate::default())));
+        let mut unnamed = Vec::new();
         for (tenant, times) in self.0.read().iter() {
             if let Some(time_ms) = times.unnamed_ms.filter(|_| !is_only_named) {
                 keep_newest(&mut unnamed, limit, time_ms, tenant);
@@ -76,8 +79,9 @@ impl ChangeTimes {
             for (index, (label, time_ms)) in times.labels.iter().enumerate() {
                 let later = times.labels.iter().take(index).map(|it| it.0);
                 let mut later = later.filter(|it| it.name_hash == label.name_hash);
-                if !later.clone().any(|it| it == *label) {
-                    let candidate = named.entry(*label).or_default();
+                if let Some(candidate) = named.get_mut(label)
+                    && !later.clone().any(|it| it == *label)
+                {
                     candidate.label = Some(*label);
                     candidate.total += 1;
                     candidate.plans += usize::from(tenant.plan_name().is_some());
@@ -92,10 +96,34 @@ impl ChangeTimes {
             tenants: vec![tenant],
             ..Candidate::default()
         });
-        let mut all = Vec::from_iter(unnamed.chain(named.into_values()));
+        // A label can have vanished between the two passes.
+        let named = named.into_values().filter(|it| it.total > 0);
+        let mut all = Vec::from_iter(unnamed.chain(named));
         all.sort_by_key(|it| (Reverse(it.time_ms()), it.label));
         all.truncate(limit);
         all
+    }
+
+    /// Returns the `limit` labels that were used last. Changes wait for its lock, so it collects no others.
+    fn newest_labels(&self, limit: usize) -> Vec<Label> {
+        let (mut newest, mut times) = (BTreeSet::new(), HashMap::new());
+        for (label, time_ms) in self.0.read().values().flat_map(|it| &it.labels) {
+            let entry = (Reverse(*time_ms), *label);
+            let is_too_old = newest.len() == limit && newest.last().is_none_or(|it| *it < entry);
+            if is_too_old || times.get(label).is_some_and(|it| it >= time_ms) {
+                continue;
+            }
+            if let Some(earlier) = times.insert(*label, *time_ms) {
+                newest.remove(&(Reverse(earlier), *label));
+            }
+            newest.insert(entry);
+            if newest.len() > limit
+                && let Some((_, oldest)) = newest.pop_last()
+            {
+                times.remove(&oldest);
+            }
+        }
+        newest.into_iter().map(|(_, label)| label).collect()
     }
 }
 
@@ -117,6 +145,26 @@ fn keep_newest(
 mod tests {
     use super::*;
     use crate::record::named_change::CHANGE;
+
+    #[test]
+    fn many_names_give_the_newest_with_all_their_tenants() {
+        let times = ChangeTimes::default();
+        for index in 0..3_000 {
+            let label = Label::new((CHANGE, &format!("ticket-{}", index % 1_000)));
+            let of_tenant = TenantTimes {
+                unnamed_ms: None,
+                labels: [(label, index)].into(),
+            };
+            let tenant = TenantId::parse(&format!("t{index}")).unwrap();
+            times.set(&tenant, Some(of_tenant));
+        }
+        assert_eq!(times.newest_labels(3).len(), 3);
+        let newest = times.newest(3, true);
+        assert_eq!(
+            Vec::from_iter(newest.iter().map(|it| (it.time_ms(), it.total))),
+            [(2_999, 3), (2_998, 3), (2_997, 3)]
+        );
+    }
 
     #[test]
     fn many_tenants_give_few_candidates() {

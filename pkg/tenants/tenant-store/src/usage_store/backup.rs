@@ -57,8 +57,18 @@ impl UsageStore {
         blocking(move || Ok(String::from_utf8_lossy(&tables.encode()?).into_owned())).await
     }
 
-    /// Returns whether the part `later` lacks tallies of the part `earlier`. Parts with plans have no tallies.
-    pub(crate) fn part_lacks(later: &str, earlier: &str) -> bool {
+    /// Returns whether the part `later` lacks tallies, plans or suspensions of the part `earlier`.
+    pub(crate) fn part_lacks(name: &str, later: &str, earlier: &str) -> bool {
+        if name.ends_with(SUFFIX) {
+            let (Ok(later), Ok(earlier)) = (decode_plans(later), decode_plans(earlier)) else {
+                return false;
+            };
+            return later.iter().zip(&earlier).any(|(later, earlier)| {
+                let mut merged = later.clone();
+                merged.merge(earlier);
+                merged != *later
+            });
+        }
         let decode = |content: &str| ByKind::<Table>::decode(Some(content.as_bytes()));
         let (Ok(later), Ok(mut earlier)) = (decode(later), decode(earlier)) else {
             return false;
@@ -136,9 +146,8 @@ impl UsageStore {
         only: Option<&TenantId>,
         is_dry_run: bool,
     ) -> Result<bool, UserOverridesError> {
-        let part = Versioned::<Plans>::decode(content.as_bytes())
-            .map_err(|error| invalid("content", error.to_string()))?;
-        let objects = [part.usage, part.suspensions.unwrap_or_default()];
+        let objects =
+            decode_plans(content).map_err(|error| invalid("content", error.to_string()))?;
         let mut tenants = objects.iter().flat_map(|it| it.0.keys());
         if tenants.any(|tenant| key(tenant).is_err()) {
             return Err(invalid(
@@ -173,6 +182,12 @@ impl UsageStore {
         }
         Ok(merged != stored)
     }
+}
+
+/// Returns the plans and the suspensions of a part.
+fn decode_plans(content: &str) -> Result<[Plans; 2], StoreError> {
+    let part = Versioned::<Plans>::decode(content.as_bytes())?;
+    Ok([part.usage, part.suspensions.unwrap_or_default()])
 }
 
 fn select<T>(mut by_tenant: BTreeMap<String, T>, only: Option<&TenantId>) -> BTreeMap<String, T> {

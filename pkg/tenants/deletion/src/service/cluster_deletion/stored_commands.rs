@@ -52,6 +52,8 @@ impl TenantDeletionService {
                 && let Ok(tenant) = TenantId::parse(id)
                 && self.0.guard.own_deletion_time(&tenant).is_none()
                 && self.0.guard.accounts().has(&tenant)
+                // A restore writes the account first, and may have been interrupted before the readmission.
+                && self.0.guard.accounts().usage_since_ms(&tenant).is_none()
                 && Box::pin(records.is_changed_after(&tenant, tombstone.deleted_ms)).await?
             {
                 tombstone.allowed_ms = tombstone.deleted_ms.saturating_add(1);
