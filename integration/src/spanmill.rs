@@ -42,6 +42,7 @@ pub struct Spanmill {
 #[derive(Debug)]
 struct Place {
     program: Option<PathBuf>,
+    environment: Vec<String>,
     token: Option<String>,
     ports: Ports,
     directory: TempDir,
@@ -72,6 +73,7 @@ pub struct Stopped {
 pub struct Builder {
     config: Vec<String>,
     program: Option<PathBuf>,
+    environment: Vec<String>,
     token: Option<String>,
 }
 
@@ -83,6 +85,7 @@ impl Spanmill {
         Builder {
             config: Vec::new(),
             program: None,
+            environment: Vec::new(),
             token: None,
         }
     }
@@ -336,6 +339,13 @@ impl Builder {
         self
     }
 
+    /// Sets additional environment variables, as `NAME=value`.
+    #[must_use]
+    pub fn environment(mut self, environment: Vec<String>) -> Self {
+        self.environment = environment;
+        self
+    }
+
     /// Sets the bearer token for requests to the metrics pages.
     #[must_use]
     pub fn token(mut self, token: &str) -> Self {
@@ -354,6 +364,7 @@ impl Builder {
         self.write_config(&ports, directory.path())?;
         let place = Place {
             program: self.program,
+            environment: self.environment,
             token: self.token,
             ports,
             directory,
@@ -391,13 +402,15 @@ impl Builder {
 impl Place {
     /// Starts the program with the existing configuration file.
     async fn start(self) -> anyhow::Result<Spanmill> {
-        let arguments = [format!("--config.file={CONFIG_FILE}")];
         let program = match &self.program {
             Some(program) => program.canonicalize()?,
             None => binary("spanmill")?,
         };
+        let mut arguments = self.environment.clone();
+        arguments.push(program.display().to_string());
+        arguments.push(format!("--config.file={CONFIG_FILE}"));
         let directory = self.directory.path();
-        let mut process = Process::start("spanmill", &program, &arguments, directory)?;
+        let mut process = Process::start("spanmill", Path::new("env"), &arguments, directory)?;
         let ready = format!("http://{}/ready", self.ports.api.address());
         eventually("spanmill to be ready", || {
             let running = process.ensure_running();

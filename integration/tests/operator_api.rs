@@ -16,6 +16,8 @@ use spanmill_integration::{Spanmill, eventually, python};
 mod accounts;
 mod backup;
 mod cluster;
+mod own_api;
+mod own_form;
 mod people;
 mod rollouts;
 mod self_service;

@@ -115,7 +115,7 @@ fn distributor_serves_no_tenant_with_a_wrong_store_or_an_old_copy() -> anyhow::R
             [&store, &mount].map(|path| ClusterConfig::seeded_by(&[&first]).with(&config(path)));
         let mut writer = Node::start(first, Target::Generator, &right?).await?;
         let mut node = Node::new(second, Target::Distributor, &wrong?)?;
-        let roles = json!({"roles": ["read", "write"]});
+        let roles = json!({"roles": ["read", "write", "admin"]});
         let early = step(&writer, "tokens", roles.clone()).await?;
         let token = step(&writer, "tokens", roles).await?;
         let ready = node.api("/ready");
@@ -154,6 +154,12 @@ fn distributor_serves_no_tenant_with_a_wrong_store_or_an_old_copy() -> anyhow::R
         node.begin()?;
         eventually("the start", || is_not_ready("joining")).await?;
         asks_to_retry(&node, &token).await?;
+        // Tenants share the routes of tokens with operators, who do not wait for the node.
+        let list = || client().get(node.api("/api/v1/tenants/acme/tokens"));
+        let secret = token["issued"]["token"].as_str().unwrap();
+        expect(list().bearer_auth(secret), 503, "is joining").await?;
+        let response = list().bearer_auth(OPERATORS).send().await?;
+        assert!(!response.text().await?.contains("is joining"));
 
         // With its store, the node has current rules although it waits for generators.
         node.kill().await?;

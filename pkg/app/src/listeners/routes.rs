@@ -158,6 +158,11 @@ impl Routes<'_> {
         let needs = move |method: &Method, path: &str| rules.required(kind, method, path);
         // The guard runs after authentication, because a credential can supply the tenant.
         let routes = self.deletion.tenant_guard().guard(routes, needs.clone());
+        // For the routes of tokens, the gate needs the credential.
+        let routes = match kind {
+            ListenerKind::Api => self.gate.clone().wrap(routes, needs.clone()),
+            _ => routes,
+        };
         let routes = match (&self.authentication, kind) {
             (Some(authentication), ListenerKind::Api | ListenerKind::Admin) => {
                 authentication.protect_pages(routes, self.tenancy, needs.clone(), BROWSER_PAGES)
@@ -330,6 +335,7 @@ impl Routes<'_> {
             layer: self.stored_layers.operator.clone()?,
             usage: self.stored_layers.usage.clone()?,
             tenants: self.pages.tenants.clone()?,
+            has_own_tokens: self.config.ui.own_tokens,
             scheduler: self.scheduler.clone(),
         })
     }

@@ -3,13 +3,15 @@
 //! The gate comes before authentication. Otherwise a revoked token would get data, and a valid one 401, which clients
 //! do not retry. Routes for nodes and operators stay open: their credentials are in files, and they repair the node.
 
+use std::sync::Arc;
+
 use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use http::Method;
 use node::readiness::Readiness;
-use server::authentication::{RequiredAccess, Role};
+use server::authentication::{Permissions, RequiredAccess, Role};
 use telemetry::StoreFailures;
 
 /// The gate in front of all listeners. Clones share their state.
@@ -43,6 +45,8 @@ impl RulesGate {
     pub(crate) fn rejection(&self, request: &Request, needs: &RequiredAccess) -> Option<Response> {
         let must_wait = match needs {
             RequiredAccess::Public | RequiredAccess::AllTenants(_) => false,
+            // Operators share these routes with tenants, so only a gate behind authentication can tell.
+            RequiredAccess::TenantAccount(..) if !is_tenant(request) => false,
             _ if !self.readiness.has_current_rules() => true,
             // A push returns no data, and a node that is cut off may be the only one that its clients reach.
             RequiredAccess::Tenant(Role::Write) => false,
@@ -51,6 +55,12 @@ impl RulesGate {
         };
         must_wait.then(|| self.readiness.unavailable(request))
     }
+}
+
+/// Returns whether a request is authenticated, with a credential that is not one of staff.
+fn is_tenant(request: &Request) -> bool {
+    let permissions = request.extensions().get::<Arc<Permissions>>();
+    permissions.is_some_and(|it| !it.is_staff())
 }
 
 #[cfg(test)]

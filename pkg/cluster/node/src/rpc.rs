@@ -44,6 +44,8 @@ pub enum NodeMethod {
     Trial,
     /// Counts a tenant's spans with its present and with other settings, for a preview.
     CompareSettings,
+    /// Returns the names of the attributes that a tenant sends.
+    Attributes,
     /// Returns the recent activity of a tenant's services.
     Activity,
     /// Explains what happened to the spans of a service.
@@ -176,6 +178,7 @@ mod tests {
             "Survey",
             "Trial",
             "CompareSettings",
+            "Attributes",
             "Activity",
             "Inspect",
             "QuerySpans",

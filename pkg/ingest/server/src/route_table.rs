@@ -27,6 +27,10 @@ pub enum Access {
     PathTenantReader,
     /// `read` for the tenant in the path, or as [`Access::Staff`].
     TenantOrStaff,
+    /// `admin` for the tenant in the path, or as [`Access::Staff`].
+    TenantAdminOrStaff,
+    /// `admin` for the tenant in the path, or as [`Access::Admin`].
+    TenantAdminOrAdmin,
     /// `spans` for the tenant.
     SpanReader,
     /// `spans` for each of several tenants.

@@ -285,6 +285,17 @@ impl Generator {
         Some(report.unwrap_or_default())
     }
 
+    /// Returns the names of the attributes that a tenant sends, each with its number of values. A call starts to
+    /// sample them for some minutes, so the first one returns none.
+    pub fn sample_attributes(
+        &self,
+        tenant: &TenantId,
+    ) -> std::collections::BTreeMap<String, usize> {
+        let instance = self.tenants.get(tenant);
+        let sample = instance.map(|it| it.attributes.request(it.clock.unix_millis()));
+        sample.unwrap_or_default()
+    }
+
     /// Starts a trial that counts a tenant's spans with its present and with other settings.
     ///
     /// # Errors

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::marks::tenants_may_set;
+use crate::form::Group;
+use crate::marks::{example, tenants_may_set};
 
 /// How the tenant's bytes and spans are broken down for billing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -19,6 +20,7 @@ pub struct CostAttributionConfig {
     /// attribute's own name. An attribute with the prefix `resource.` or `span.` is only read
     /// there; without a prefix, the resource comes first. If several attributes have the same
     /// label, the first one present is used. Default: none.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Other, "Breakdown of your usage"))]
+    #[schemars(transform = example("team: \"\"\nk8s.namespace.name: namespace"))]
     pub dimensions: BTreeMap<String, String>,
 }

@@ -7,7 +7,8 @@ use query_syntax::ast::Expr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::marks::tenants_may_set;
+use crate::form::{Group, RULE_EXAMPLE};
+use crate::marks::{example, tenants_may_set};
 use crate::span_metrics::{MatchType, PolicyAttribute, PolicyMatch, PolicyValue};
 
 /// The most bytes and regular expressions that the rules take in a search. The page `/why` repeats them in its
@@ -35,10 +36,12 @@ const STATUSES: [&str; 3] = ["unset", "ok", "error"];
 #[serde(default)]
 pub struct FailuresConfig {
     /// Spans that are failures. A span must match one item. Default: none.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Failures, "Spans that count as failures"))]
+    #[schemars(transform = example(RULE_EXAMPLE))]
     pub include: Vec<PolicyMatch>,
     /// Spans that are no failures, even if they match `include`. A span must match one item. Default: none.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Failures, "Spans that never count as failures"))]
+    #[schemars(transform = example(RULE_EXAMPLE))]
     pub exclude: Vec<PolicyMatch>,
 }
 

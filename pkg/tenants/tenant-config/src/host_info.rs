@@ -3,7 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::marks::{empty_inherits, tenants_may_set};
+use crate::form::Group;
+use crate::marks::{empty_inherits, names_attributes, tenants_may_set};
 
 /// Settings of the host-info processor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -12,10 +13,12 @@ pub struct HostInfoConfig {
     /// Resource attributes that identify a host. The first one present is used. Default:
     /// `k8s.node.name`, `host.id`.
     #[serde(alias = "host_identifies")]
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Hosts, "Attributes that identify a host"))]
+    #[schemars(transform = names_attributes)]
     pub host_identifiers: Vec<String>,
     /// Name of the metric. Default: `traces_host_info`.
-    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    #[schemars(transform = tenants_may_set(Group::Hosts, "Name of the metric of hosts"))]
+    #[schemars(transform = empty_inherits)]
     pub metric_name: String,
 }
 

@@ -7,6 +7,7 @@
 pub mod compatibility;
 pub mod cost_attribution;
 pub mod failures;
+pub mod form;
 pub mod host_info;
 pub mod ignored_tempo_keys;
 pub mod ingestion;
@@ -32,6 +33,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::form::Group;
 use crate::marks::{empty_inherits, tenants_may_set};
 use crate::registry::COLLECTION_INTERVAL;
 
@@ -73,10 +75,9 @@ pub struct TenantConfig {
     pub compatibility: Compatibility,
     /// Set of defaults for the number of samples. A key that any layer sets takes precedence. Default: standard.
     pub preset: Preset,
-    /// Processors that generate metrics from the tenant's spans. An empty list generates none.
-    /// Default: none.
+    /// Processors that generate metrics from the spans. Without one, there are no metrics. Default: none.
     #[schemars(with = "Vec<Processor>")]
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Metrics, "Kinds of metrics"))]
     pub processors: Processors,
     /// The most processors that the tenant gets, whichever layer sets `processors`. A processor includes its
     /// subprocessors. Tenants cannot set this themselves. Default: all.
@@ -89,11 +90,12 @@ pub struct TenantConfig {
     pub failures: FailuresConfig,
     /// Settings of the tenant's series.
     pub registry: RegistryConfig,
-    /// Interval at which counts are saved and problems are judged; at least 1s, and 0s inherits. Each active
-    /// series has one sample per interval, unless `sample_interval` is longer. Default: 15s.
+    /// Interval at which counts are saved and problems are judged; at least 1s, or 15s to 5m if a tenant sets it. Each active
+    /// series has one sample per interval, unless `sample_interval` is longer. Default: 15s; 0s inherits.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
-    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    #[schemars(transform = tenants_may_set(Group::Other, "Time between samples"))]
+    #[schemars(transform = empty_inherits)]
     pub collection_interval: Duration,
     /// Time between two samples of a series at the destinations, rounded up to a multiple of `collection_interval`.
     /// With 0s, each collection takes samples. Scrapes are not affected. Default: 0s; 1m with `preset: low-cost`.
@@ -101,10 +103,11 @@ pub struct TenantConfig {
     #[schemars(with = "settings::duration::Text")]
     pub min_sample_interval: Duration,
     /// Maximum difference between the end of a span and the current time, in either direction.
-    /// Spans outside it are discarded. 0s inherits. Default: 10m; 30s with `compatibility: tempo`.
+    /// Spans outside it are discarded. Default: 10m; 30s with `compatibility: tempo`. 0s inherits.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
-    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    #[schemars(transform = tenants_may_set(Group::Filters, "Maximum age of spans"))]
+    #[schemars(transform = empty_inherits)]
     pub ingestion_time_range_slack: Duration,
     /// Maximum number of active series, unless `limiter_type` is `entity`; 0 means no limit. If the
     /// tenant has more, the least used label sets of its largest services end at the next collection. Default: 0.
@@ -129,43 +132,46 @@ pub struct TenantConfig {
     pub max_cardinality_per_label: u64,
     /// Whether no samples are generated. Series are still counted, which shows how many there would
     /// be. Default: false.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Other, "Pause all metrics"))]
     pub disable_collection: bool,
     /// Whether a planned stop ends all series with staleness markers, so that they begin at 0 after
     /// the next start. Otherwise they continue. Default: false.
     pub stale_on_shutdown: bool,
     /// Type of the duration histograms. Default: classic; native with `preset: low-cost`.
-    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    #[schemars(transform = tenants_may_set(Group::Histograms, "Type of histograms"))]
+    #[schemars(transform = empty_inherits)]
     pub generate_native_histograms: HistogramMode,
-    /// Maximum growth factor from one native-histogram bucket to the next, above 1; 0 inherits. The
+    /// Maximum growth factor from one native-histogram bucket to the next, above 1. The
     /// next lower supported factor is used: 65536, 256, 16, 4, 2 and its repeated square roots down
-    /// to 1.0027. Default: 1.1, which gives 1.0905; 2 with `preset: low-cost`.
-    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    /// to 1.0027. Default: 1.1, which gives 1.0905; 2 with `preset: low-cost`. 0 inherits.
+    #[schemars(transform = tenants_may_set(Group::Histograms, "Resolution of native histograms"))]
+    #[schemars(transform = empty_inherits)]
     pub native_histogram_bucket_factor: f64,
     /// Maximum number of buckets in a native histogram; 0 means no limit. A histogram that needs
     /// more gets wider buckets until its next reset. Default: 100.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Histograms, "Most buckets of a native histogram"))]
     pub native_histogram_max_bucket_number: u32,
     /// Minimum time that a native histogram counts before it is reset to get its resolution back.
     /// Only one with widened buckets is reset, right after a collection. Default: 15m.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Histograms, "Time before a native histogram is reset"))]
     pub native_histogram_min_reset_duration: Duration,
     /// Name of the exemplar label with the trace id. Default: `traceID`.
-    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    #[schemars(transform = tenants_may_set(Group::Other, "Label that links to traces"))]
+    #[schemars(transform = empty_inherits)]
     pub trace_id_label_name: String,
     /// Whether variable parts of span names are replaced by `<_>`: numbers, UUIDs, hashes, tokens,
     /// addresses and literals. Default: off.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Labels, "Remove ids from span names"))]
     pub span_name_sanitization: SpanNameSanitization,
     /// Whether series get the label `environment` from the resource attribute `deployment.environment.name` or
     /// `deployment.environment`, and problems are judged for each environment. Default: false.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Labels, "Keep environments apart"))]
     pub separate_environments: bool,
     /// Whether a service with the resource attribute `service.namespace` is named `NAMESPACE/NAME`, in series, pages
     /// and problems. Default: false.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Labels, "Keep namespaces apart"))]
     pub separate_namespaces: bool,
     /// Remote-write destinations of the tenant's samples. They replace all destinations of the
     /// weaker layers. Default: none.

@@ -1,19 +1,23 @@
 //! Annotations at the fields of a tenant's settings, and the lists of keys that are derived from them.
 //!
-//! A field gets a mark with `#[schemars(transform = tenants_may_set)]` or `empty_inherits`. The mark is a
-//! keyword in the field's JSON schema, which is read once.
+//! A field gets a mark with `#[schemars(transform = empty_inherits)]` or another function of this module. The mark is
+//! a keyword in the field's JSON schema, which is read once.
 
 use std::sync::LazyLock;
 
 use schemars::Schema;
+use serde_json::json;
 use settings::schema_tree::Tree;
 
+use crate::form::Group;
 use crate::overrides_document::OverridesDocument;
 
 /// The keywords of all marks. Published schemas leave them out.
-pub const KEYWORDS: [&str; 2] = [TENANTS_MAY_SET, EMPTY_INHERITS];
+pub const KEYWORDS: [&str; 4] = [TENANTS_MAY_SET, EMPTY_INHERITS, NAMES_ATTRIBUTES, EXAMPLE];
 
-const TENANTS_MAY_SET: &str = "x-tenants-may-set";
+pub(crate) const TENANTS_MAY_SET: &str = "x-tenants-may-set";
+pub(crate) const NAMES_ATTRIBUTES: &str = "x-names-attributes";
+pub(crate) const EXAMPLE: &str = "x-example";
 const EMPTY_INHERITS: &str = "x-empty-inherits";
 
 static MARKED: LazyLock<MarkedPaths> = LazyLock::new(MarkedPaths::from_schema);
@@ -45,10 +49,24 @@ impl MarkedPaths {
 }
 
 /// Marks a key that tenants may set themselves, with everything below it. Only operators can set other keys.
+/// The key gets a control with this name in a group of the tenants' [form](crate::form).
 ///
 /// Limits and destinations must never have this mark.
-pub(crate) fn tenants_may_set(field: &mut Schema) {
-    field.insert(TENANTS_MAY_SET.to_owned(), true.into());
+pub(crate) fn tenants_may_set(group: Group, name: &'static str) -> impl FnMut(&mut Schema) {
+    move |field| {
+        let control = json!({"group": group, "name": name});
+        field.insert(TENANTS_MAY_SET.to_owned(), control);
+    }
+}
+
+/// Marks a key whose values are names of attributes. The form suggests those that the tenant sends.
+pub(crate) fn names_attributes(field: &mut Schema) {
+    field.insert(NAMES_ATTRIBUTES.to_owned(), true.into());
+}
+
+/// Adds an example to a key that the form shows as YAML.
+pub(crate) fn example(yaml: &'static str) -> impl FnMut(&mut Schema) {
+    move |field| drop(field.insert(EXAMPLE.to_owned(), yaml.into()))
 }
 
 /// Marks a key for which 0 or empty text means "not set in this layer", as in Tempo.

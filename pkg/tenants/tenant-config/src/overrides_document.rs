@@ -11,10 +11,11 @@ use settings::{Problem, Problems};
 
 use crate::compatibility::Compatibility;
 use crate::cost_attribution::CostAttributionConfig;
+use crate::form::{FILTER_EXAMPLE, Group};
 use crate::host_info::HostInfoConfig;
 use crate::ingestion::IngestionConfig;
 use crate::local_blocks::LocalBlocksConfig;
-use crate::marks::{empty_inherits, tenants_may_set};
+use crate::marks::{empty_inherits, example, names_attributes, tenants_may_set};
 use crate::query_metrics::QueryMetricConfig;
 use crate::requests::RequestsConfig;
 use crate::service_graphs::ServiceGraphsConfig;
@@ -46,7 +47,7 @@ pub struct OverridesDocument {
     /// Which metrics are generated from the tenant's spans, and where they are sent.
     pub metrics_generator: TenantConfig,
     /// Names of `distributor.forwarders` that also receive the tenant's spans. Default: none.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Other, "Forwarding of spans"))]
     pub forwarders: Vec<String>,
     /// Limits of queries. Has no effect.
     #[serde(skip_serializing)]
@@ -71,15 +72,17 @@ pub struct OverridesDocument {
 pub struct ProcessorDocument {
     /// Filters of span metrics, service graphs and requests, unless the processor has its own `filter_policies`. A
     /// span must pass all of them. Default: all spans.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Filters, "Filters for all metrics"))]
+    #[schemars(transform = example(FILTER_EXAMPLE))]
     pub filter_policies: Vec<FilterPolicy>,
     /// Attribute with the sampling rate for span metrics, service graphs and requests, unless the processor names its
     /// own. Its value is the share of spans that were kept, such as 0.05, or N for "1 of N", such as 20. Default: none.
-    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    #[schemars(transform = tenants_may_set(Group::Sampling, "Attribute with the sampling rate"))]
+    #[schemars(transform = empty_inherits, transform = names_attributes)]
     pub span_multiplier_key: String,
     /// Whether span metrics, service graphs and requests scale their counts by the sampling probability in
     /// `tracestate`, unless the processor sets this itself. Default: false.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Sampling, "Sampling rate from tracestate"))]
     pub enable_tracestate_span_multiplier: bool,
     /// Settings of span metrics.
     pub span_metrics: SpanMetricsConfig,

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::marks::{empty_inherits, tenants_may_set};
+use crate::form::{FILTER_EXAMPLE, Group, MAPPING_EXAMPLE};
+use crate::marks::{empty_inherits, example, names_attributes, tenants_may_set};
 use crate::remote_write::relabel::RelabelConfig;
 use crate::span_metrics::{DimensionMapping, FilterPolicy, IntrinsicDimensions, SpanMetricsConfig};
 
@@ -21,16 +22,18 @@ pub const DURATION: &str = "traces_requests_duration_seconds";
 #[serde(default)]
 pub struct RequestsConfig {
     /// Upper bounds of the histogram buckets, in seconds. Default: 0.002 to 16.384, each twice the one before.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Histograms, "Buckets of requests"))]
     pub histogram_buckets: Vec<f64>,
     /// Attributes that become labels. They are read from the resource first, then from the span. Each dimension
     /// multiplies the number of series by the number of its values. Default: none.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Labels, "Extra labels of requests"))]
+    #[schemars(transform = names_attributes)]
     pub dimensions: Vec<String>,
     /// Label values for requests without the attribute of a dimension, by attribute. Default: none.
     pub dimension_defaults: BTreeMap<String, String>,
     /// Labels that combine several attributes. Default: none.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::CombinedLabels, "Combined labels of requests"))]
+    #[schemars(transform = example(MAPPING_EXAMPLE))]
     pub dimension_mappings: Vec<DimensionMapping>,
     /// Rules that change labels before a request is counted, so that series with the same result are added
     /// up. They see resource attributes as `__resource_<label>`, and cannot drop series. Default: none.
@@ -41,15 +44,17 @@ pub struct RequestsConfig {
     /// Attribute with the sampling rate. Its value is the share of spans that were kept, such as
     /// 0.05, or N for "1 of N", such as 20. Default: `processor.span_multiplier_key`, or else that of span metrics
     /// unless this block enables the `tracestate`.
-    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    #[schemars(transform = tenants_may_set(Group::Sampling, "Attribute with the sampling rate, only for requests"))]
+    #[schemars(transform = empty_inherits, transform = names_attributes)]
     pub span_multiplier_key: String,
     /// Whether counts are scaled by the sampling probability in `tracestate`. Default:
     /// `processor.enable_tracestate_span_multiplier`, or else as in span metrics unless this block names an attribute.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Sampling, "Sampling rate from tracestate, only for requests"))]
     pub enable_tracestate_span_multiplier: bool,
     /// Filters for the requests that are counted. A request must pass all of them. Default:
     /// `processor.filter_policies`.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Filters, "Filters only for requests"))]
+    #[schemars(transform = example(FILTER_EXAMPLE))]
     pub filter_policies: Vec<FilterPolicy>,
 }
 

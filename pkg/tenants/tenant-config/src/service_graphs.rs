@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::remote_write::relabel::RelabelConfig;
 use super::span_metrics::{FilterPolicy, exponential_buckets};
-use crate::marks::{empty_inherits, tenants_may_set};
+use crate::form::{FILTER_EXAMPLE, Group};
+use crate::marks::{empty_inherits, example, names_attributes, tenants_may_set};
 
 /// Default bucket bounds below Tempo's, in seconds. Most calls to databases and caches are this fast.
 const FAST_BUCKETS: [f64; 5] = [0.002, 0.005, 0.01, 0.025, 0.05];
@@ -49,10 +50,12 @@ pub struct ServiceGraphsConfig {
     /// Upper bounds of the latency histogram buckets, in seconds. Default: 0.002, 0.005, 0.01, 0.025,
     /// 0.05, and 0.1 to 12.8, each twice the one before; with `compatibility: tempo` only those from
     /// 0.1.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Histograms, "Buckets of the service graph"))]
     pub histogram_buckets: Vec<f64>,
-    /// Attributes that become labels. Default: none.
-    #[schemars(transform = tenants_may_set)]
+    /// Attributes that become labels of the calls between services. Each dimension multiplies the number of series by
+    /// the number of its values. Default: none.
+    #[schemars(transform = tenants_may_set(Group::Labels, "Extra labels of the service graph"))]
+    #[schemars(transform = names_attributes)]
     pub dimensions: Vec<String>,
     /// Rules that change labels before an edge is counted, so that series with the same result are
     /// added up. They cannot drop series. Default: none.
@@ -62,13 +65,13 @@ pub struct ServiceGraphsConfig {
     pub span_name_labels: Vec<EdgeSide>,
     /// Whether each dimension becomes two labels, with the prefixes `client_` and `server_`.
     /// Default: false.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::ServiceGraph, "Separate labels for client and server"))]
     pub enable_client_server_prefix: bool,
     /// Whether the time between producer and consumer is recorded in a histogram. Default: false.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::ServiceGraph, "Measure the time in queues"))]
     pub enable_messaging_system_latency_histogram: bool,
-    /// Whether edges to virtual nodes get a label that says so. Default: false.
-    #[schemars(transform = tenants_may_set)]
+    /// Whether edges to or from a system without spans, a virtual node, get the label `virtual_node`. Default: false.
+    #[schemars(transform = tenants_may_set(Group::ServiceGraph, "Mark systems that send no spans"))]
     pub enable_virtual_node_label: bool,
     /// The spans without a counterpart that get a virtual node. Has no effect with
     /// `count_unpaired_calls`. Default: all.
@@ -83,7 +86,8 @@ pub struct ServiceGraphsConfig {
     /// one with a value is used. Each also stands for its other names in the OpenTelemetry semantic
     /// conventions. Attributes of a server span that describe its own host are never used as its
     /// caller.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::ServiceGraph, "Names of systems that send no spans"))]
+    #[schemars(transform = names_attributes)]
     pub peer_attributes: Vec<String>,
     /// Span attributes that identify a database. The first one with a value is used. Each also
     /// stands for its other names in the OpenTelemetry semantic conventions.
@@ -99,14 +103,16 @@ pub struct ServiceGraphsConfig {
     /// tempo`.
     pub unknown_server_name: String,
     /// Attribute with the sampling rate, as in span metrics. Default: `processor.span_multiplier_key`.
-    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    #[schemars(transform = tenants_may_set(Group::Sampling, "Attribute with the sampling rate, only for the service graph"))]
+    #[schemars(transform = empty_inherits, transform = names_attributes)]
     pub span_multiplier_key: String,
     /// Whether counts are scaled by the sampling probability in `tracestate`: its threshold
     /// `ot=th:`, or else the older exponent `ot=p:`. Default: `processor.enable_tracestate_span_multiplier`.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Sampling, "Sampling rate from tracestate, only for the service graph"))]
     pub enable_tracestate_span_multiplier: bool,
     /// Filters for the spans that are counted. Default: `processor.filter_policies`.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Filters, "Filters only for the service graph"))]
+    #[schemars(transform = example(FILTER_EXAMPLE))]
     pub filter_policies: Vec<FilterPolicy>,
     /// Whether a duration of 0 s is recorded for a side that is not instrumented, as Tempo does.
     /// Default: false.

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::metric_names::{HistogramUnit, MetricNames};
 use super::remote_write::relabel::RelabelConfig;
-use crate::marks::{empty_inherits, tenants_may_set};
+use crate::form::{FILTER_EXAMPLE, Group, MAPPING_EXAMPLE};
+use crate::marks::{empty_inherits, example, names_attributes, tenants_may_set};
 
 /// Settings of the span-metrics processor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -37,13 +38,14 @@ pub struct SpanMetricsConfig {
     pub histogram_unit: HistogramUnit,
     /// Upper bounds of the latency histogram buckets, in seconds, whatever `histogram_unit` is. They
     /// apply to every subprocessor. Default: 0.002 to 16.384, each twice the one before.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Histograms, "Buckets of span metrics"))]
     pub histogram_buckets: Vec<f64>,
     /// Attributes that become labels. They are read from the resource first, then from the span.
     /// `otel.scope.name` and `otel.scope.version` stand for name and version of the instrumentation
     /// scope. Each dimension multiplies the number of series by the number of its values. Default:
     /// none.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Labels, "Extra labels of span metrics"))]
+    #[schemars(transform = names_attributes)]
     pub dimensions: Vec<String>,
     /// Further dimensions of the counter of spans only. Default: none.
     pub calls_dimensions: Vec<String>,
@@ -63,22 +65,25 @@ pub struct SpanMetricsConfig {
     /// Default: one for each classic bucket, and one for a native histogram.
     pub max_exemplars_per_series: Option<usize>,
     /// Span fields that become labels.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::BuiltInLabels, "Label"))]
     pub intrinsic_dimensions: IntrinsicDimensions,
     /// Labels that combine several attributes. Default: none.
     #[serde(alias = "dimension_mapings")]
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::CombinedLabels, "Combined labels of span metrics"))]
+    #[schemars(transform = example(MAPPING_EXAMPLE))]
     pub dimension_mappings: Vec<DimensionMapping>,
     /// Rules that change labels before a span is counted, so that series with the same result are added
     /// up. They see resource attributes as `__resource_<label>`, and cannot drop series. Default: none.
     pub relabel_configs: Vec<RelabelConfig>,
     /// Rules that change the labels of the target info. Default: none.
     pub target_info_relabel_configs: Vec<RelabelConfig>,
-    /// Whether the metric `traces_target_info` is generated. Default: false.
-    #[schemars(transform = tenants_may_set)]
+    /// Whether the metric `traces_target_info` is generated, which has the resource attributes of each process as
+    /// labels. Default: false.
+    #[schemars(transform = tenants_may_set(Group::Hosts, "Metric with resource attributes"))]
     pub enable_target_info: bool,
     /// Resource attributes that `traces_target_info` omits. Default: none.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Hosts, "Resource attributes to leave out"))]
+    #[schemars(transform = names_attributes)]
     pub target_info_excluded_dimensions: Vec<String>,
     /// Resource attributes that tell processes apart. The target info has no others, and series have
     /// `instance` only if `service.instance.id` is among them. Default: all.
@@ -87,18 +92,20 @@ pub struct SpanMetricsConfig {
     pub enable_job_label: bool,
     /// Whether series that have the label `job` also have `instance`. This includes
     /// `traces_target_info` itself. Default: true.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Hosts, "Label for each process"))]
     pub enable_instance_label: bool,
     /// Attribute with the sampling rate. Its value is the share of spans that were kept, such as
     /// 0.05, or N for "1 of N", such as 20. Default: `processor.span_multiplier_key`.
-    #[schemars(transform = tenants_may_set, transform = empty_inherits)]
+    #[schemars(transform = tenants_may_set(Group::Sampling, "Attribute with the sampling rate, only for span metrics"))]
+    #[schemars(transform = empty_inherits, transform = names_attributes)]
     pub span_multiplier_key: String,
     /// Whether counts are scaled by the sampling probability in `tracestate`: its threshold
     /// `ot=th:`, or else the older exponent `ot=p:`. Default: `processor.enable_tracestate_span_multiplier`.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Sampling, "Sampling rate from tracestate, only for span metrics"))]
     pub enable_tracestate_span_multiplier: bool,
     /// Filters for the spans that are counted. A span must pass all of them. Default: `processor.filter_policies`.
-    #[schemars(transform = tenants_may_set)]
+    #[schemars(transform = tenants_may_set(Group::Filters, "Filters only for span metrics"))]
+    #[schemars(transform = example(FILTER_EXAMPLE))]
     pub filter_policies: Vec<FilterPolicy>,
 }
 

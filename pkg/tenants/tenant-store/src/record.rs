@@ -172,7 +172,7 @@ impl Record {
             return usize::MAX;
         }
         recent
-            .filter(|entry| entry.action == Action::IssueToken)
+            .filter(|entry| matches!(entry.action, Action::IssueToken | Action::RotateToken))
             .count()
     }
 

@@ -4,6 +4,7 @@
 //! This crate counts no spans. The generator calls it with a view of a registry, [`TenantSeries`].
 
 mod activity;
+pub mod attribute_sample;
 mod inspection;
 
 use model::TenantId;

@@ -91,6 +91,7 @@ impl TenantJobs {
             RequiredAccess::Public
             | RequiredAccess::AllTenants(_)
             | RequiredAccess::TenantStatus(_)
+            | RequiredAccess::TenantAccount(..)
             | RequiredAccess::Tenant(Role::Write) => return None,
             RequiredAccess::PathTenant(_, tenant) => {
                 // The handler can accept an id that is percent-encoded here.

@@ -13,6 +13,7 @@ use crate::log_level::{LOG_LEVELS, LogLevels};
 use crate::services_api::{ACTIVITY, INSPECT, Services};
 use crate::tenant_jobs::OPERATORS;
 use crate::tenants::attention_list::ATTENTION;
+use crate::tenants::attributes::ATTRIBUTES;
 use crate::tenants::cardinality::SURVEY_SERIES;
 use crate::tenants::change_preview::COMPARE_SETTINGS;
 use crate::tenants::kafka_status::KAFKA;
@@ -96,6 +97,11 @@ impl NodeService {
             })
             .serve(COMPARE_SETTINGS, |node, request| async move {
                 Encoded::json(&node.tenants.local_comparison(request).await)
+            })
+            .serve(ATTRIBUTES, |node, tenant| async move {
+                let owner = tenant.clone();
+                let sample = move || node.tenants.local_attributes(&tenant);
+                respond(&node.scheduler, &owner, sample).await
             })
             .serve(ACTIVITY, |node, request| async move {
                 let tenant = request.tenant.clone();

@@ -2,6 +2,7 @@
 //! Its modules add accounts and usage. On the admin listener, and with authentication also on the HTTP API.
 
 pub(crate) mod accounts;
+pub(crate) mod own_tokens;
 pub(crate) mod usage;
 
 use std::time::Duration;
@@ -54,6 +55,8 @@ pub struct OperatorApi {
     pub usage: tenant_store::UsageStore,
     /// Estimates series.
     pub tenants: Tenants,
+    /// Whether tenants manage their own tokens.
+    pub has_own_tokens: bool,
     /// Runs the jobs.
     pub scheduler: Scheduler,
 }

@@ -38,6 +38,11 @@ impl RequestOrigin {
         self.access.as_ref().is_none_or(|access| access.has(role))
     }
 
+    /// Returns the same as [`IsOperator`].
+    pub(crate) fn is_operator(&self) -> bool {
+        self.access.as_deref().is_none_or(Permissions::is_staff)
+    }
+
     /// Returns the rights that the sender may pass on to a token. A session has those of its credential.
     pub(crate) fn rights(&self) -> TenantRights {
         let id = self.access.as_deref().and_then(Permissions::token_id);

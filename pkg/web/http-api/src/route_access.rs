@@ -16,17 +16,17 @@ pub(crate) fn find<'p>(routes: &[Route], method: &Method, path: &'p str) -> Opti
 
 /// Returns the permissions for a request with this tenant in its path.
 pub(crate) fn permissions(access: Access, tenant: &str) -> RequiredAccess {
+    // The handler decodes the id, too.
+    let decoded = || percent_decode_str(tenant).decode_utf8_lossy().into_owned();
     match access {
         Access::Public | Access::Node => RequiredAccess::Public,
         Access::TenantWriter => RequiredAccess::Tenant(Role::Write),
         Access::TenantReader => RequiredAccess::Tenant(Role::Read),
         Access::TenantAdmin => RequiredAccess::Tenant(Role::Admin),
         Access::PathTenantReader => RequiredAccess::PathTenant(Role::Read, tenant.to_owned()),
-        Access::TenantOrStaff => {
-            // The handler decodes the id, too.
-            let tenant = percent_decode_str(tenant).decode_utf8_lossy();
-            RequiredAccess::TenantStatus(Some(tenant.into_owned()))
-        }
+        Access::TenantOrStaff => RequiredAccess::TenantStatus(Some(decoded())),
+        Access::TenantAdminOrStaff => RequiredAccess::TenantAccount(decoded(), Role::STAFF),
+        Access::TenantAdminOrAdmin => RequiredAccess::TenantAccount(decoded(), &[Role::Admin]),
         Access::SpanReader => RequiredAccess::Tenant(Role::Spans),
         Access::MultiTenantSpanReader => RequiredAccess::SeveralTenants(Role::Spans),
         Access::Viewer => RequiredAccess::OptionalTenant(Role::Read),

@@ -2,6 +2,7 @@
 //! labels. `/api/v1/attention` and `/api/v1/kafka` read the same components.
 
 pub(crate) mod attention_list;
+pub(crate) mod attributes;
 mod billing;
 pub(crate) mod cardinality;
 mod cardinality_response;

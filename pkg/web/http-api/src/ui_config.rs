@@ -27,7 +27,7 @@ pub struct UiConfig {
     /// URL at which clients reach OTLP over HTTP, with its path, such as
     /// `https://spans.example.com/v1/traces`. Default: empty.
     pub public_otlp_http_url: String,
-    /// Whether a tenant's admins list, issue and revoke its tokens on its page, within the roles and the lifetime of
+    /// Whether a tenant's admins list, issue, rotate and revoke its tokens, on its page and in the API, within the roles and the lifetime of
     /// their own credential. Needs authentication and `overrides.operator_api.enabled`. Default: false.
     pub own_tokens: bool,
 }

@@ -125,6 +125,9 @@ struct TenantQuery {
     /// A label to estimate the series without.
     #[serde(default)]
     drop: String,
+    /// The month of the usage; empty for the current one.
+    #[serde(default)]
+    month: String,
 }
 
 impl Ui {
@@ -397,8 +400,9 @@ async fn tenant(
     let (warning, form, usage) = tokio::join!(
         Box::pin(warning),
         Box::pin(settings_form::form(&ui, &viewer)),
-        Box::pin(month(&ui, &viewer))
+        Box::pin(month(&ui, &viewer, query.month))
     );
+    let months = Vec::from_iter(ui.operator_api.iter().flat_map(OperatorApi::months));
     viewer.render(|frame| {
         ui::tenant::page(
             frame,
@@ -409,6 +413,7 @@ async fn tenant(
                 cardinality: cardinality.as_ref(),
                 form: form.as_ref(),
                 usage: usage.as_ref(),
+                months: &months,
                 warning: warning.as_deref(),
                 has_own_tokens: !is_operator && ui.own_tokens(&origin).is_ok(),
                 has_own_settings: !is_operator && ui.own_settings(&origin).is_ok(),
@@ -417,9 +422,13 @@ async fn tenant(
     })
 }
 
-/// Returns a tenant's usage in this month; `None` if usage is not stored.
-async fn month(ui: &Ui, viewer: &Viewer) -> Option<Result<TenantUsageResponse, String>> {
-    let (api, query) = (ui.operator_api.as_ref()?, UsageQuery::default());
+/// Returns a tenant's usage in a month; `None` if usage is not stored.
+async fn month(
+    ui: &Ui,
+    viewer: &Viewer,
+    month: String,
+) -> Option<Result<TenantUsageResponse, String>> {
+    let (api, query) = (ui.operator_api.as_ref()?, UsageQuery { month });
     let days = tokio::time::timeout(
         settings_form::STORE_TIMEOUT,
         query.days(Some(api), &viewer.tenant, false),

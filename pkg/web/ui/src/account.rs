@@ -129,7 +129,7 @@ fn tokens(path: &str, account: &AccountResponse, once: Option<&Markup>) -> Marku
             } } }
         } }
         @if let Some(once) = once {
-            @if path == PATH { details { summary { "Rotate a token" } (form(path, &account.tenant, "Rotate", &html! { (once) (choice(false)) (overlap) (issued) (comment()) })) } }
+            details { summary { "Rotate a token" } (form(path, &account.tenant, "Rotate", &html! { (once) (choice(false)) (overlap) (issued) (comment()) })) }
             details { summary { "Revoke a token" } (form(path, &account.tenant, "Revoke", &html! { (choice(true)) (issued) (comment()) })) }
         }
     }

@@ -29,6 +29,7 @@ pub const ALL: [Asset; 3] = [
             include_str!("../assets/pages.css"),
             include_str!("../assets/spans.css"),
             include_str!("../assets/change_settings.css"),
+            include_str!("../assets/own_settings.css"),
         ),
     },
     Asset {
@@ -39,6 +40,7 @@ pub const ALL: [Asset; 3] = [
             include_str!("../assets/map.js"),
             include_str!("../assets/pages.js"),
             include_str!("../assets/spans.js"),
+            include_str!("../assets/own_settings.js"),
         ),
     },
     Asset {

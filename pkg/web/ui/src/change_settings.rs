@@ -249,20 +249,24 @@ fn outcome(outcome: &Outcome, input: &Input) -> Markup {
     }
 }
 
-fn result(response: &ChangeResponse, input: &Input) -> Markup {
-    let preview = response.preview.as_ref();
-    let is_fine = preview.is_none_or(|preview| {
+/// Returns whether a preview has an estimate within the limits, or there is no preview.
+fn is_fine(response: &ChangeResponse) -> bool {
+    response.preview.as_ref().is_none_or(|preview| {
         preview
             .estimate
             .as_ref()
             .is_some_and(|estimate| !estimate.exceeds_limit && estimate.ending_at_limit == 0)
-    });
+    })
+}
+
+fn result(response: &ChangeResponse, input: &Input) -> Markup {
+    let preview = response.preview.as_ref();
     let sentences = response
         .warnings
         .iter()
         .chain(preview.into_iter().flat_map(|preview| &preview.summary));
     html! {
-        div.notice.wait[!is_fine || !response.warnings.is_empty()] role="status" {
+        div.notice.wait[!is_fine(response) || !response.warnings.is_empty()] role="status" {
             strong {
                 @if response.stored { "Saved as version " (response.version) "." }
                 @else if preview.is_none() { "The settings were so already." }

@@ -37,6 +37,6 @@ pub mod tenants;
 pub mod trace;
 pub mod usage;
 pub mod why;
-mod yaml;
+pub mod yaml;
 
 pub use frame::{Frame, Page, SpanAccess};

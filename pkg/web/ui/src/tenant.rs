@@ -33,8 +33,10 @@ pub struct Extras<'a> {
     pub cardinality: Option<&'a CardinalityResponse>,
     /// The form for operators.
     pub form: Option<&'a Form>,
-    /// The days of this month; `None` if usage is not stored.
+    /// The days of a month; `None` if usage is not stored.
     pub usage: Option<&'a Result<TenantUsageResponse, String>>,
+    /// The months whose usage is kept, the current one first.
+    pub months: &'a [String],
     /// The warning that the tenant is unknown or deleted.
     pub warning: Option<&'a str>,
     /// Whether to link to the form for the tenant's own tokens.
@@ -55,6 +57,7 @@ pub fn page(
         cardinality,
         form,
         usage,
+        months,
         warning,
         has_own_tokens,
         has_own_settings,
@@ -99,7 +102,7 @@ pub fn page(
         div #tenant-notices data-live { (notices(response, &limits)) }
         div.columns {
             section #limit-use data-live { (use_of_limits(frame, &limits, &of_limits)) }
-            @if let Some(usage) = usage { section #month data-live { (month::section(usage)) } }
+            @if let Some(usage) = usage { section #month data-live { (month::section(&response.tenant, usage, months)) } }
         }
         @if let Some(form) = form { (change_settings::section(frame, form)) }
         section #cardinality {

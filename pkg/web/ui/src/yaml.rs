@@ -1,6 +1,39 @@
-//! Quotes strings for YAML snippets.
+//! Writes YAML, for snippets and forms.
 
 use std::fmt::Write as _;
+
+use serde_json::Value;
+
+/// Formats a value in block style. An empty list or map is empty text.
+pub fn document(value: &Value) -> String {
+    match value {
+        Value::Array(_) | Value::Object(_) if !is_block(value) => String::new(),
+        _ => nested(value),
+    }
+}
+
+fn nested(value: &Value) -> String {
+    let indented = |value| nested(value).replace('\n', "\n  ");
+    let lines = match value {
+        Value::String(string) => return text(string),
+        Value::Array(items) if !items.is_empty() => {
+            Vec::from_iter(items.iter().map(|item| format!("- {}", indented(item))))
+        }
+        Value::Object(entries) if !entries.is_empty() => {
+            Vec::from_iter(entries.iter().map(|(key, value)| {
+                let gap = if is_block(value) { "\n  " } else { " " };
+                format!("{}:{gap}{}", text(key), indented(value))
+            }))
+        }
+        other => return other.to_string(),
+    };
+    lines.join("\n")
+}
+
+fn is_block(value: &Value) -> bool {
+    value.as_array().is_some_and(|it| !it.is_empty())
+        || value.as_object().is_some_and(|it| !it.is_empty())
+}
 
 /// Formats a string as a YAML scalar: in double quotes, unless it reads as the same text without them.
 pub(crate) fn text(text: &str) -> String {

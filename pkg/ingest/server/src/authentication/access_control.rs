@@ -37,6 +37,8 @@ pub enum RequiredAccess {
     /// `read` for a tenant, or `admin` or `support` for all tenants. The tenant is in the path; with `None` it is
     /// named as for [`RequiredAccess::OptionalTenant`].
     TenantStatus(Option<String>),
+    /// `admin` for the tenant in the path. Staff need one of the roles instead.
+    TenantAccount(String, &'static [Role]),
 }
 
 /// Marks requests of a browser session, in their extensions. The page can then offer to sign out.
@@ -53,19 +55,18 @@ pub(crate) struct AccessControl {
 }
 
 impl RequiredAccess {
-    /// Returns the rule that applies to a credential, which is never [`RequiredAccess::TenantStatus`].
+    /// Returns the rule that applies to a credential, which is never `TenantStatus` or `TenantAccount`.
     /// Without authentication there are no permissions, and only operators reach such a route.
     #[must_use]
     pub fn for_credential(self, permissions: Option<&Arc<Permissions>>) -> Self {
-        let Self::TenantStatus(tenant) = self else {
-            return self;
-        };
-        if permissions.is_none_or(|permissions| permissions.is_staff()) {
-            return Self::AllTenants(Role::STAFF);
-        }
-        match tenant {
-            Some(tenant) => Self::PathTenant(Role::Read, tenant),
-            None => Self::OptionalTenant(Role::Read),
+        let is_staff = || permissions.is_none_or(|permissions| permissions.is_staff());
+        match self {
+            Self::TenantStatus(_) if is_staff() => Self::AllTenants(Role::STAFF),
+            Self::TenantStatus(Some(tenant)) => Self::PathTenant(Role::Read, tenant),
+            Self::TenantStatus(None) => Self::OptionalTenant(Role::Read),
+            Self::TenantAccount(_, roles) if is_staff() => Self::AllTenants(roles),
+            Self::TenantAccount(tenant, _) => Self::PathTenant(Role::Admin, tenant),
+            other => other,
         }
     }
 }
@@ -234,7 +235,7 @@ impl AccessControl {
         match required {
             RequiredAccess::Public => {}
             // `for_credential` has replaced this rule. If it ever does not, the request is denied.
-            RequiredAccess::TenantStatus(_) => {
+            RequiredAccess::TenantStatus(_) | RequiredAccess::TenantAccount(..) => {
                 telemetry::broken_invariant();
                 return Err(AccessError::AllTenants);
             }

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
+use diagnostics::attribute_sample::AttributeSample;
 use diagnostics::{Activity, ActivityReport, InspectionReport};
 use model::{Clock, TenantId};
 use overrides::{Overrides, TenantConfig};
@@ -76,6 +77,7 @@ pub(crate) struct Instance {
     /// The processors of a trial, which also read the pushes.
     pub(crate) shadow: ArcSwapOption<Shadow>,
     pub(crate) inspections: Inspections,
+    pub(crate) attributes: AttributeSample,
     pub(crate) activity: Activity,
     /// The traces from which the activity learns which series of span metrics have requests.
     request_sample: RequestSample,
@@ -125,6 +127,7 @@ impl Instance {
             files: Mutex::default(),
             shadow: ArcSwapOption::empty(),
             inspections: Inspections::default(),
+            attributes: AttributeSample::default(),
             request_sample: RequestSample::default(),
             scrape_marks: ScrapeMarks::default(),
             usage: Meter::new(tenant, dependencies.usage.clone()),

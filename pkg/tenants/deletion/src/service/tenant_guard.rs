@@ -207,6 +207,7 @@ impl TenantGuard {
             RequiredAccess::PathTenant(_, tenant) => TenantId::parse(&tenant).ok()?,
             RequiredAccess::Public
             | RequiredAccess::TenantStatus(_)
+            | RequiredAccess::TenantAccount(..)
             | RequiredAccess::AllTenants(_) => return None,
         };
         reject(&tenant)

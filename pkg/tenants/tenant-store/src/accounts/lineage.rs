@@ -28,6 +28,12 @@ impl StoredToken {
         self.ancestors.len() >= MAX_ANCESTORS
     }
 
+    /// Makes it a descendant of its issuer, and of all ancestors of that.
+    pub(crate) fn descend_from(&mut self, issuer: &Self) {
+        self.ancestors.clone_from(&issuer.ancestors);
+        self.ancestors.push(issuer.id.clone());
+    }
+
     /// Returns the id of the token that issued it. The credential of a token has the name `TENANT/ID`.
     fn parent_id(&self) -> Option<&str> {
         let (_, id) = self.issued_by.as_deref()?.split_once('/')?;
@@ -36,7 +42,7 @@ impl StoredToken {
 }
 
 impl Account {
-    /// Adds the ancestors to the tokens that only name their issuer: a new one, and all that version 0.3.0 has written.
+    /// Adds the ancestors to the tokens that only name their issuer, as all do that version 0.3.0 has written.
     pub(crate) fn link_ancestors(&mut self) {
         let unlinked = std::mem::take(&mut self.tokens);
         for mut token in unlinked {

@@ -21,6 +21,9 @@ use crate::record_store::Loaded;
 /// The warning for a request that repeats the `request_id` of an earlier one.
 const REPEATED_FORM: &str = "This form was sent before, so no further token was issued. If you have lost its token, revoke it and issue another.";
 
+/// The warning for a rotation whose token does not get the lifetime of the old one.
+const SHORTENED: &str = "The new token expires with your credential, so its lifetime is shorter than that of the old one. For a later expiry, ask your operator to issue a token.";
+
 impl OperatorOverrides {
     /// Reads the state and the tokens of a tenant from the store. Cancel-safe.
     ///
@@ -79,7 +82,7 @@ impl OperatorOverrides {
             _ => String::new(),
         };
         let comment = std::mem::take(&mut author.comment);
-        let (mut also_revoked, mut gains_expiry) = (Vec::new(), false);
+        let (mut also_revoked, mut gains_expiry, mut is_shortened) = (Vec::new(), false, false);
         let mut unsettled: Option<AuditLine> = None;
         for attempt in 0..PATCH_ATTEMPTS {
             back_off(attempt).await;
@@ -106,7 +109,7 @@ impl OperatorOverrides {
                 if !is_done || !also_revoked.is_empty() {
                     account.change(&permitted, &id, hash, &author, now_ms)?;
                 }
-                own_tokens::note_issuer(&mut account, change, &author);
+                is_shortened = own_tokens::bind_to_issuer(&mut account, &before, change, &author);
                 if is_repair || account != before || matches!(change, AccountChange::Create(_)) {
                     author.comment = history_comment(&subject, &also_revoked, &comment);
                     let entry = Entry {
@@ -136,13 +139,14 @@ impl OperatorOverrides {
             let token = secret.to_owned();
             let is_repeated = request_id.is_some() && !is_issued;
             let mut warnings = Vec::from_iter(is_repeated.then(|| REPEATED_FORM.to_owned()));
-            warnings.extend(gains_expiry.then(|| {
+            warnings.extend(is_shortened.then(|| SHORTENED.to_owned()));
+            warnings.extend((gains_expiry && !is_shortened).then(|| {
                 format!(
                     "Unlike the old token, the new one expires after {PERSON_TOKEN_DAYS} days, because you use single \
                      sign-on. For another lifetime, issue a token with an expiry."
                 )
             }));
-            warnings.extend(descendants_warning(&account, change, now_ms));
+            warnings.extend(descendants_warning(&account, change, &id, now_ms));
             return Ok(AccountResponse {
                 issued: is_issued.then_some(NewToken { id, token }),
                 also_revoked,
@@ -241,11 +245,17 @@ fn history_comment(subject: &str, also_revoked: &[TokenSummary], comment: &str) 
     .to_owned()
 }
 
-/// Returns the warning about the valid tokens that descend from a revoked or rotated one.
-fn descendants_warning(account: &Account, change: &AccountChange, now_ms: i64) -> Option<String> {
+/// Returns the warning about the valid tokens that descend from a revoked or rotated one. It leaves out the
+/// new token, which descends from one that rotates itself.
+fn descendants_warning(
+    account: &Account,
+    change: &AccountChange,
+    new_id: &str,
+    now_ms: i64,
+) -> Option<String> {
     let id = change.old_token_id()?;
     let mut valid = account.descendants(change);
-    valid.retain(|token| token.is_valid(now_ms));
+    valid.retain(|token| token.is_valid(now_ms) && token.id != new_id);
     (!valid.is_empty()).then(|| {
         format!(
             "The token {id} has issued tokens that stay valid, directly or through others: {}. If it has leaked, \

@@ -1,4 +1,4 @@
-//! Attenuation of rights: a tenant issues and revokes only tokens that are no stronger than its own credential.
+//! Attenuation of rights: a tenant issues, rotates and revokes only tokens that are no stronger than its own credential.
 //!
 //! The checks use the record that the change replaces. So they hold on all nodes together, and also on a node that has
 //! not heard of a revocation or suspension yet.
@@ -43,36 +43,22 @@ pub(super) fn permitted(
             let default_ms = default_ms.into_iter().chain(rights.expires_ms).min();
             let expires_ms = expiry(request, now_ms)?.or(default_ms);
             check_covers(&rights, &request.roles, expires_ms)?;
-            if account
-                .tokens
-                .iter()
-                .filter(|it| it.is_valid(now_ms))
-                .count()
-                >= MAX_TOKENS
-            {
-                let message = format!("You can have {MAX_TOKENS} tokens. Revoke one first.");
-                return Err(invalid("", message));
-            }
-            let mut tokens = account.tokens.iter();
-            if tokens.any(|it| rights.token_id.as_ref() == Some(&it.id) && it.ends_chain()) {
-                let message = "Your token ends a long chain of tokens that have issued each other, so it can issue \
-                               none. Sign in with another credential, or ask your operator to rotate it.";
-                return Err(invalid("", message));
-            }
-            if record.issued_by_tenant_after(now_ms - HOUR_MS) >= MAX_HOURLY_TOKENS {
-                return Err(UserOverridesError::TooManyNewTokens(MAX_HOURLY_TOKENS));
-            }
+            check_room(&rights, record, account, now_ms)?;
             let lifetime_ms = expires_ms.map(|end_ms| (end_ms - now_ms).min(MAX_LIFETIME_MS));
             Ok(AccountChange::Issue(IssueRequest {
                 expires_in: lifetime_ms.map(|ms| format!("{ms}ms")),
                 ..request.clone()
             }))
         }
-        AccountChange::Revoke(request) => {
-            let token = account.tokens.iter().find(|token| token.id == request.id);
+        AccountChange::Rotate(_) | AccountChange::Revoke(_) => {
+            let mut tokens = account.tokens.iter();
+            let old = tokens.find(|token| Some(token.id.as_str()) == change.old_token_id());
             // After a rotation with an overlap, a descendant can outlast its ancestor.
-            for token in token.into_iter().chain(&account.revoked_with(change)) {
+            for token in old.into_iter().chain(&account.revoked_with(change)) {
                 check_covers(&rights, &token.roles, token.expires_ms)?;
+            }
+            if change.issues_token() {
+                check_room(&rights, record, account, now_ms)?;
             }
             Ok(change.clone())
         }
@@ -80,21 +66,71 @@ pub(super) fn permitted(
     }
 }
 
-/// Notes the issuer in the token that a tenant's change has just added.
-pub(super) fn note_issuer(account: &mut Account, change: &AccountChange, author: &Attribution) {
-    if let (AccountChange::Issue(request), Some(rights)) = (change, &author.rights)
-        && let Some((new, others)) = account.tokens.split_last_mut()
-    {
-        new.issued_by.clone_from(&rights.name);
-        let issuer = others
-            .iter()
-            .find(|it| rights.token_id.as_ref() == Some(&it.id));
-        // Otherwise replacing a token that expires soon would end the warning, but not prevent the outage.
-        new.inherits_warning = request.expires_in.is_none()
-            && new.expires_ms.is_some()
-            && issuer.is_none_or(|it| !it.is_short_lived());
-        account.link_ancestors();
+/// Binds the token that a tenant's change has just added to its issuer: it names it, descends from it, and ends no
+/// later. The issuer is taken from `before`, because the change may have removed it.
+///
+/// Returns whether that has shortened the token's life.
+pub(super) fn bind_to_issuer(
+    account: &mut Account,
+    before: &Account,
+    change: &AccountChange,
+    author: &Attribution,
+) -> bool {
+    let new = account.tokens.last_mut().filter(|_| change.issues_token());
+    let (Some(new), Some(rights)) = (new, &author.rights) else {
+        return false;
+    };
+    let mut tokens = before.tokens.iter();
+    let issuer = tokens.find(|it| rights.token_id.as_ref() == Some(&it.id));
+    new.issued_by.clone_from(&rights.name);
+    if let Some(issuer) = issuer {
+        new.descend_from(issuer);
     }
+    let issuer_end_ms = issuer.and_then(|it| it.expires_ms);
+    let end_ms = rights.expires_ms.into_iter().chain(issuer_end_ms).min();
+    let end_ms = end_ms.filter(|end_ms| new.expires_ms.is_none_or(|ms| ms > *end_ms));
+    if let Some(end_ms) = end_ms {
+        let lifetime_ms = (end_ms - new.created_ms).min(MAX_LIFETIME_MS);
+        (new.lifetime_ms, new.expires_ms) = (Some(lifetime_ms), Some(new.created_ms + lifetime_ms));
+    }
+    // Otherwise replacing a token that expires soon would end the warning, but not prevent the outage.
+    match change {
+        AccountChange::Issue(request) => {
+            new.inherits_warning = request.expires_in.is_none()
+                && new.expires_ms.is_some()
+                && issuer.is_none_or(|it| !it.is_short_lived());
+        }
+        _ => {
+            let mut tokens = before.tokens.iter();
+            let old = tokens.find(|it| Some(it.id.as_str()) == change.old_token_id());
+            new.inherits_warning |= end_ms.is_some() && old.is_some_and(|it| !it.is_short_lived());
+        }
+    }
+    end_ms.is_some()
+}
+
+/// Rejects a further token if a limit is reached.
+fn check_room(
+    rights: &TenantRights,
+    record: &Record,
+    account: &Account,
+    now_ms: i64,
+) -> Result<(), UserOverridesError> {
+    let valid = account.tokens.iter().filter(|it| it.is_valid(now_ms));
+    if valid.count() >= MAX_TOKENS {
+        let message = format!("You can have {MAX_TOKENS} tokens. Revoke one first.");
+        return Err(invalid("", message));
+    }
+    let mut tokens = account.tokens.iter();
+    if tokens.any(|it| rights.token_id.as_ref() == Some(&it.id) && it.ends_chain()) {
+        let message = "Your token ends a long chain of tokens that have issued each other, so it can issue \
+                       none. Sign in with another credential, or ask your operator to rotate it.";
+        return Err(invalid("", message));
+    }
+    if record.issued_by_tenant_after(now_ms - HOUR_MS) >= MAX_HOURLY_TOKENS {
+        return Err(UserOverridesError::TooManyNewTokens(MAX_HOURLY_TOKENS));
+    }
+    Ok(())
 }
 
 /// Returns what an account leaves of the rights.
@@ -140,7 +176,7 @@ fn check_covers(
         _ => return Ok(()),
     };
     Err(Forbidden(format!(
-        "The token {excess}. To issue or revoke it, ask your operator."
+        "The token {excess}. To issue, rotate or revoke it, ask your operator."
     )))
 }
 

@@ -48,9 +48,9 @@ const ROUTES: &str = "
     Api              staff         operator      /api/v1/tenants/{tenant}/resume
     Api              staff         operator      /api/v1/tenants/{tenant}/delete
     Api              staff         operator      /api/v1/tenants/{tenant}/allow
-    Api              staff         operator      /api/v1/tenants/{tenant}/tokens
-    Api              staff         operator      /api/v1/tenants/{tenant}/tokens/rotate
-    Api              staff         operator      /api/v1/tenants/{tenant}/tokens/revoke
+    Api              own-staff     own-operator  /api/v1/tenants/{tenant}/tokens
+    Api              staff         own-operator  /api/v1/tenants/{tenant}/tokens/rotate
+    Api              staff         own-operator  /api/v1/tenants/{tenant}/tokens/revoke
     Api              staff         operator      /api/v1/tenants/{tenant}/overrides
     Api              staff         operator      /api/v1/tenants/{tenant}/overrides/history
     Api              staff         operator      /api/v1/tenants/{tenant}/overrides/rollback
@@ -195,6 +195,8 @@ fn named(access: &str) -> RequiredAccess {
         "query" => RequiredAccess::SeveralTenants(Role::Spans),
         "path-read" => RequiredAccess::PathTenant(Role::Read, "{tenant}".to_owned()),
         "path-status" => RequiredAccess::TenantStatus(Some("{tenant}".to_owned())),
+        "own-staff" => RequiredAccess::TenantAccount("{tenant}".to_owned(), Role::STAFF),
+        "own-operator" => RequiredAccess::TenantAccount("{tenant}".to_owned(), &[Role::Admin]),
         "page-read" => RequiredAccess::OptionalTenant(Role::Read),
         "page-spans" => RequiredAccess::OptionalTenant(Role::Spans),
         "page-status" => RequiredAccess::TenantStatus(None),
@@ -216,7 +218,9 @@ fn each_path_requires_the_access_for_its_data() {
             let want = match (method, listener) {
                 ("GET" | "HEAD", _) => get,
                 ("OPTIONS", "OtlpHttp" | "Zipkin" | "JaegerThriftHttp") => "public",
-                _ => other,
+                ("POST", _) => other,
+                // Methods that a route lacks are never for tenants' admins.
+                _ => other.trim_start_matches("own-"),
             };
             let got = rules.required(kind, &method.parse().unwrap(), path);
             assert_eq!(got, named(want), "{listener} {method} {path}");

@@ -60,7 +60,7 @@ pub(super) fn wrong_method<'p>(routes: &[Route], path: &'p str) -> Option<Rule<'
     let (access, tenant) = find(routes, &Method::GET, path).or_else(public_form)?;
     let access = match access {
         Access::TenantReader | Access::Viewer | Access::ViewerOrStaff => Access::TenantAdmin,
-        Access::TenantOrStaff | Access::Staff => Access::Admin,
+        Access::TenantOrStaff | Access::TenantAdminOrStaff | Access::Staff => Access::Admin,
         same => same,
     };
     Some((access, tenant))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::generate::SchemaSettings;
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
-use server::authentication::RequiredAccess;
+use server::authentication::{RequiredAccess, Role};
 
 use crate::api_routes::{Errors, Operation, SchemaOf};
 use crate::route_access::permissions;
@@ -73,9 +73,12 @@ fn describe_access(operation: &Operation, access: &RequiredAccess) -> String {
         _ if operation.is_admin_only => "Only on the admin listener.".to_owned(),
         RequiredAccess::Public => "Requires no credential, on both listeners.".to_owned(),
         RequiredAccess::AllTenants(roles) => {
-            let roles: Vec<_> = roles.iter().map(|role| json!(role).to_string()).collect();
-            format!("Requires the role {} for all tenants.", roles.join(" or "))
+            format!("Requires the role {} for all tenants.", any_of(roles))
         }
+        RequiredAccess::TenantAccount(_, roles) => format!(
+            r#"Requires the role {} for all tenants, or with `ui.own_tokens` the roles "read" and "admin" for the tenant."#,
+            any_of(roles)
+        ),
         RequiredAccess::TenantStatus(_) => {
             r#"Requires the role "read" for the tenant, or "admin" or "support" for all."#
                 .to_owned()
@@ -87,6 +90,10 @@ fn describe_access(operation: &Operation, access: &RequiredAccess) -> String {
             format!("Requires the role {} for the tenant.", json!(role))
         }
     }
+}
+
+fn any_of(roles: &[Role]) -> String {
+    Vec::from_iter(roles.iter().map(|role| json!(role).to_string())).join(" or ")
 }
 
 fn parameters(operation: &Operation, access: &RequiredAccess) -> Vec<Value> {

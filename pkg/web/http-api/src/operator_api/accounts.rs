@@ -14,6 +14,7 @@ use server::Access;
 use server::authentication::{hash_token, new_token};
 use tenant_store::AccountChange;
 
+use super::own_tokens::OwnTokens;
 use super::{CHANGE, OperatorApi, enabled};
 use crate::api_routes::errors::{API_OFF, NOT_JSON, STORE_FULL, UNKNOWN_TOKEN};
 use crate::api_routes::{ApiRoutes, Operation};
@@ -119,7 +120,7 @@ impl OperatorApi {
     }
 
     /// Adds a deletion and the last use of tokens, which the record does not show.
-    async fn complete_account(
+    pub(super) async fn complete_account(
         &self,
         tenant: &TenantId,
         mut response: AccountResponse,
@@ -185,7 +186,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
             Operation::new::<AccountResponse>(
                 "listTokens",
                 "tenants/{tenant}/tokens",
-                Access::Staff,
+                Access::TenantAdminOrStaff,
                 "The tokens of a tenant, with their last use",
             )
             .errors(&[API_OFF]),
@@ -195,7 +196,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
             Operation::new::<AccountResponse>(
                 "issueToken",
                 "tenants/{tenant}/tokens",
-                Access::Admin,
+                Access::TenantAdminOrAdmin,
                 "Issue a token",
             )
             .body::<IssueRequest>("POST")
@@ -208,7 +209,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
             Operation::new::<AccountResponse>(
                 "rotateToken",
                 "tenants/{tenant}/tokens/rotate",
-                Access::Admin,
+                Access::TenantAdminOrAdmin,
                 "Replace a token",
             )
             .body::<RotateRequest>("POST")
@@ -221,7 +222,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
             Operation::new::<AccountResponse>(
                 "revokeToken",
                 "tenants/{tenant}/tokens/revoke",
-                Access::Admin,
+                Access::TenantAdminOrAdmin,
                 "Revoke a token",
             )
             .body::<RevokeRequest>("POST")
@@ -238,6 +239,13 @@ async fn change(
     origin: RequestOrigin,
     change: AccountChange,
 ) -> Result<Json<AccountResponse>, Rejection> {
+    if !origin.is_operator() {
+        let (tokens, tenant) = (
+            OwnTokens::new(api.as_ref(), &origin)?,
+            TenantId::parse(&tenant)?,
+        );
+        return Ok(Json(tokens.change(&tenant, &change, None).await?));
+    }
     let (api, tenant) = (enabled(api)?, TenantId::parse(&tenant)?);
     Ok(Json(
         Box::pin(api.change_account(&tenant, change, None, &origin)).await?,
@@ -247,7 +255,15 @@ async fn change(
 async fn show(
     State(api): State<Option<OperatorApi>>,
     Path(tenant): Path<String>,
+    origin: RequestOrigin,
 ) -> Result<Json<AccountResponse>, Rejection> {
+    if !origin.is_operator() {
+        let (tokens, tenant) = (
+            OwnTokens::new(api.as_ref(), &origin)?,
+            TenantId::parse(&tenant)?,
+        );
+        return Ok(Json(tokens.list(&tenant).await?));
+    }
     let (api, tenant) = (enabled(api)?, TenantId::parse(&tenant)?);
     Ok(Json(api.account(&tenant).await?))
 }

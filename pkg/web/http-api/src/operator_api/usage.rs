@@ -23,8 +23,8 @@ use crate::request_origin::IsOperator;
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct UsageQuery {
-    /// The month in UTC, such as `2026-01`. Default: the current one.
-    month: String,
+    /// The month in UTC, such as `2026-01`: the current one, which is the default, or one of the 13 before.
+    pub(crate) month: String,
 }
 
 /// The query of the report of all tenants.
@@ -45,6 +45,14 @@ pub(crate) struct PageQuery {
     include_idle: bool,
     sort: String,
     page: usize,
+}
+
+impl OperatorApi {
+    /// Returns the months whose usage is kept, the current one first.
+    pub(crate) fn months(&self) -> Vec<String> {
+        let months = self.usage.this_month().and_earlier();
+        months.map(|it| it.to_string()).collect()
+    }
 }
 
 impl UsageQuery {
@@ -119,10 +127,7 @@ impl PageQuery {
         }
         .report(api)
         .await?;
-        let months = api
-            .iter()
-            .flat_map(|it| it.usage.this_month().and_earlier());
-        let months = months.map(|it| it.to_string()).collect();
+        let months = api.into_iter().flat_map(OperatorApi::months).collect();
         Ok((
             report,
             ui::usage::View {

@@ -279,7 +279,11 @@ pub(super) fn merge_patch(input: &Input, label: &str) -> Result<Map<String, Valu
 }
 
 /// Adds a value to a merge patch.
-fn insert(patch: &mut Map<String, Value>, keys: &[String], value: Value) -> Result<(), String> {
+pub(super) fn insert(
+    patch: &mut Map<String, Value>,
+    keys: &[String],
+    value: Value,
+) -> Result<(), String> {
     if keys.len() > MAX_KEYS {
         return Err(format!("A path has more than {MAX_KEYS} keys."));
     }

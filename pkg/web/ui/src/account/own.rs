@@ -1,4 +1,4 @@
-//! The page on which a tenant lists, issues and revokes its own tokens.
+//! The page on which a tenant lists, issues, rotates and revokes its own tokens.
 
 use api::accounts::{AccountResponse, TokenRole};
 use maud::html;
@@ -41,7 +41,7 @@ pub fn page(frame: &Frame, account: &AccountResponse, form: &Form<'_>) -> String
         @if let Some(why) = form.failure { p.notice.bad role="alert" { strong { "The request failed. " } (why) } }
         (outcome(account))
         p.dim {
-            "You can issue and revoke tokens that have no further role and no later expiry than your own credential."
+            "You can issue, rotate and revoke tokens that have no further role and no later expiry than your own credential."
             @if form.expires { " For a token that lasts longer, ask your operator." }
             " A token stays valid when its issuer is revoked, unless you choose to revoke both."
             @if let Some(id) = form.token_id { " Yours is the token " code { (id) } "; revoking it signs you out." }

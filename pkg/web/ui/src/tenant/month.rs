@@ -1,19 +1,58 @@
-//! The usage of the month, as a bar chart of the spans of each day.
+//! The usage of a month, as a bar chart of the spans of each day.
 
 use api::usage::{DayUsage, PlanPeriod, TenantUsageResponse};
 use maud::{Markup, html};
 
 use crate::format::{bytes, counted, exact};
+use crate::tenants::tenant_link;
 
-/// Renders the section with its heading. The error is the reason why usage cannot be read.
-pub(super) fn section(usage: &Result<TenantUsageResponse, String>) -> Markup {
+/// Renders the section with its heading. The error is the reason why usage cannot be read. `months` are those whose
+/// usage is kept, the current one first.
+pub(super) fn section(
+    tenant: &str,
+    usage: &Result<TenantUsageResponse, String>,
+    months: &[String],
+) -> Markup {
+    let shown = usage.as_ref().ok().map(|it| &it.month);
+    let place = months.iter().position(|month| Some(month) == shown);
+    let earlier = place.and_then(|place| months.get(place + 1));
+    let later = place.map_or(months.first(), |place| months.get(place.checked_sub(1)?));
+    let link = |month: &str| tenant_link(tenant).with("month", month);
     html! {
-        h2 { "This month" }
+        div.month-head {
+            h2 { @match shown.filter(|_| later.is_some()) {
+                Some(month) => { "Usage in " (month) }
+                None if usage.is_ok() => "This month",
+                None => "Usage",
+            } }
+            nav aria-label="Months" {
+                @if let Some(month) = earlier { a #earlier-month href={ (link(month)) "#month" } rel="prev" { "← " (month) } }
+                @if let Some(month) = later { a #later-month href={ (link(month)) "#month" } rel="next" { (month) " →" } }
+            }
+        }
         @match usage {
-            Ok(month) => { (chart(month)) }
+            Ok(month) if month.days.is_empty() && later.is_some() => { p.dim { "No usage is recorded for this month." } }
+            Ok(month) => { (chart(month)) (days(month)) }
             Err(why) => { p.dim { "The chart is not available: " (why) "." } }
         }
     }
+}
+
+/// Renders the numbers of each day, because the tooltips of the chart need a mouse.
+fn days(month: &TenantUsageResponse) -> Markup {
+    html! { @if !month.days.is_empty() { details #days {
+        summary { "Numbers of each day" }
+        div.scroll { table.stacked {
+            thead { tr { th scope="col" { "Day" } @for head in ["Spans", "Data", "Series", "Samples"] { th.number scope="col" { (head) } } } }
+            tbody { @for day in &month.days { tr {
+                th scope="row" { (day.date) @if day.is_suspended { " " span.tag { "suspended" } } }
+                td.number data-head="Spans" { (exact(day.usage.spans)) }
+                td.number data-head="Data" { (bytes(day.usage.bytes as f64)) }
+                td.number data-head="Series" { (exact(day.usage.max_series)) }
+                td.number data-head="Samples" { (exact(day.usage.samples)) }
+            } } }
+        } }
+    } } }
 }
 
 fn chart(month: &TenantUsageResponse) -> Markup {

@@ -150,6 +150,7 @@ impl Instance {
         }
         let (ledger, bytes) = (&read.ledger, push.request.len());
         self.inspections.apply(push, ledger.received, slack, now);
+        self.attributes.observe(&push.request, now_ms);
         // A failure of this generator loses no records, because their reader repeats them.
         if batch.is_none() {
             self.role().add_uncopied_spans(ledger.received);

@@ -113,6 +113,38 @@ async fn forall_credentials_only_tokens_that_are_no_stronger_are_issued_and_revo
     }
 }
 
+fn rotate(id: &str) -> AccountChange {
+    AccountChange::Rotate(from_value(json!({"id": id})).unwrap())
+}
+
+#[tokio::test]
+async fn rotations_gain_no_time_keep_the_lineage_and_count_as_new_tokens() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    let lasting = json!({"roles": ["write"], "expires_in": "100h"});
+    let leaked = process
+        .step(AccountChange::Issue(from_value(lasting).unwrap()))
+        .await;
+    let mut actor = Credential {
+        id: leaked.clone(),
+        roles: 1,
+        end: 100,
+    };
+    process.limits_at(50);
+    for _ in 0..20 {
+        let change = rotate(actor.id.as_ref().unwrap());
+        actor.id = actor.make(&process, change).await.unwrap();
+    }
+    let change = rotate(actor.id.as_ref().unwrap());
+    assert_eq!(actor.make(&process, change).await, Err(429));
+    let tokens = process.api.account(&acme()).await.unwrap().tokens;
+    let ends = Vec::from_iter(tokens.into_iter().map(|it| it.expires_at.unwrap()));
+    assert_eq!(ends, ["1970-01-05T04:00:00Z"]);
+    let all = from_value(json!({"id": leaked, "revoke_issued": true})).unwrap();
+    process.step(AccountChange::Revoke(all)).await;
+    assert_eq!(process.api.account(&acme()).await.unwrap().tokens, []);
+}
+
 #[tokio::test]
 async fn replacement_names_its_issuer_and_keeps_its_warning() {
     let lasting = |lifetime: Option<&str>| {
