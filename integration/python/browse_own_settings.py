@@ -34,6 +34,9 @@ def fill_by_keyboard(page: Page) -> None:
     labels = control(page, LABELS)
     expect(labels).to_contain_text("Your plan: http.route")
     expect(labels.get_by_role("button", name="order.id 50+ values")).to_be_visible()
+    for_resources = control(page, "Resource attributes to leave out").locator("[data-suggest]")
+    expect(for_resources).not_to_be_empty()
+    expect(for_resources).not_to_contain_text("region")
     field(page, LABELS).focus()
     page.keyboard.press("Tab")
     expect(labels.get_by_role("button", name="region 3 values")).to_be_focused()
@@ -68,6 +71,19 @@ def change_and_reset(page: Page) -> None:
     expect(control(page, LABELS)).not_to_contain_text("set by you")
 
 
+def refreshes_get_rare(page: Page) -> None:
+    page.clock.install()
+    page.reload()
+    page.evaluate("() => { for (let i = 0; i < 6; i++) document.dispatchEvent(new CustomEvent('refreshed')); }")
+    expect(page.locator("main")).to_have_attribute("data-refresh", "60")
+    page.evaluate("""() => {
+        window.fetches = 0;
+        window.fetch = async () => { window.fetches++; return new Response("", { status: 503 }); };
+    }""")
+    page.clock.run_for(30_000)
+    assert page.evaluate("window.fetches") <= 1, "the page keeps its first interval"
+
+
 def main(url: str, token: str) -> None:
     phone = {"width": PHONE_WIDTH, "height": 740}
     with browser() as chromium, visitor(chromium, url, rejections=(400,), viewport=phone) as context:
@@ -77,6 +93,7 @@ def main(url: str, token: str) -> None:
         page.press("[name=token]", "Enter")
         page.get_by_role("link", name="Change your settings").click()
         change_and_reset(page)
+        refreshes_get_rare(page)
 
 
 if __name__ == "__main__":

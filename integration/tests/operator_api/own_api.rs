@@ -49,6 +49,10 @@ async fn tokens_stay_with_the_operator_without_the_switch() -> anyhow::Result<()
         assert!(error.to_string().contains("ui.own_tokens"), "{error}");
         control(&spanmill, "operators", command).await?;
     }
+    for path in ["acme/tokens", "acme/tokens/rotate", "acme/tokens/revoke"] {
+        let malformed = post(&spanmill, path, "acme", &json!(7));
+        expect(malformed, 403, "ui.own_tokens").await?;
+    }
     spanmill.stop().await.map(drop)
 }
 

@@ -130,7 +130,7 @@ async fn people_behind_nginx_have_the_roles_of_their_groups() -> anyhow::Result<
             "X-Scope-OrgID",
         ),
         (step("suspend"), 403, "admin"),
-        (step("tokens").body(r#"{"roles": ["read"]}"#), 403, "admin"),
+        (step("tokens"), 403, "admin"),
         (step("overrides/rollback"), 403, "admin"),
         (get("sam", "/tenant?tenant=acmee"), 200, "acmee is unknown"),
         (

@@ -158,6 +158,8 @@ fn distributor_serves_no_tenant_with_a_wrong_store_or_an_old_copy() -> anyhow::R
         let list = || client().get(node.api("/api/v1/tenants/acme/tokens"));
         let secret = token["issued"]["token"].as_str().unwrap();
         expect(list().bearer_auth(secret), 503, "is joining").await?;
+        let newer = kept["issued"]["token"].as_str().unwrap();
+        expect(list().bearer_auth(newer), 503, "is joining").await?;
         let response = list().bearer_auth(OPERATORS).send().await?;
         assert!(!response.text().await?.contains("is joining"));
 

@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use axum::response::Response;
-use http::Method;
+use http::{Method, StatusCode};
 use node::readiness::Readiness;
 use server::authentication::{Permissions, RequiredAccess, Role};
 use telemetry::StoreFailures;
@@ -30,13 +30,19 @@ impl RulesGate {
         needs: impl Fn(&Method, &str) -> RequiredAccess + Clone + Send + Sync + 'static,
     ) -> Router {
         routes.layer(from_fn(move |request: Request, next: Next| {
-            let rejection =
-                self.rejection(&request, &needs(request.method(), request.uri().path()));
+            let needs = needs(request.method(), request.uri().path());
+            let rejection = self.rejection(&request, &needs);
+            // On the routes that tenants share with operators, an unknown token may be one that this node has yet to read.
+            let is_unsure =
+                matches!(needs, RequiredAccess::TenantAccount(..)) && self.has_old_rules(&needs);
+            let retry = is_unsure.then(|| self.readiness.unavailable(&request));
             async move {
-                match rejection {
-                    Some(response) => response,
-                    None => next.run(request).await,
+                if let Some(response) = rejection {
+                    return response;
                 }
+                let response = next.run(request).await;
+                let is_unknown = response.status() == StatusCode::UNAUTHORIZED;
+                retry.filter(|_| is_unknown).unwrap_or(response)
             }
         }))
     }
@@ -47,13 +53,20 @@ impl RulesGate {
             RequiredAccess::Public | RequiredAccess::AllTenants(_) => false,
             // Operators share these routes with tenants, so only a gate behind authentication can tell.
             RequiredAccess::TenantAccount(..) if !is_tenant(request) => false,
+            _ => self.has_old_rules(needs),
+        };
+        must_wait.then(|| self.readiness.unavailable(request))
+    }
+
+    /// Returns whether the rules may be too old for a tenant's request.
+    fn has_old_rules(&self, needs: &RequiredAccess) -> bool {
+        match needs {
             _ if !self.readiness.has_current_rules() => true,
             // A push returns no data, and a node that is cut off may be the only one that its clients reach.
             RequiredAccess::Tenant(Role::Write) => false,
             // Neither other nodes nor the store can tell such a generator about a revocation.
             _ => self.readiness.fault().is_some() && self.store_failures.describe().is_some(),
-        };
-        must_wait.then(|| self.readiness.unavailable(request))
+        }
     }
 }
 

@@ -54,8 +54,11 @@ pub struct StoredToken {
     /// Its roles.
     pub roles: Vec<TokenRole>,
     pub(crate) created_ms: i64,
-    /// The lifetime that its successor gets. `expires_ms` does not tell, because a rotation can lower it.
+    /// The lifetime that it was issued with. `expires_ms` does not tell, because a rotation can lower it.
     pub(crate) lifetime_ms: Option<i64>,
+    /// The lifetime that its successor gets instead, if the expiry of its issuer has shortened its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) full_lifetime_ms: Option<i64>,
     /// The end of its validity, in milliseconds since the Unix epoch.
     pub expires_ms: Option<i64>,
     /// The tenant's credential that issued it; `None` for an operator. The history can have dropped that entry.
@@ -167,6 +170,7 @@ impl Account {
                     .collect(),
                 created_ms: now_ms,
                 lifetime_ms,
+                full_lifetime_ms: None,
                 expires_ms: lifetime_ms.map(|ms| now_ms.saturating_add(ms)),
                 issued_by: None,
                 issued_by_operator: author.operator_person().map(str::to_owned),
@@ -190,7 +194,11 @@ impl Account {
                 let old = self.end_token(&request.id, now_ms, overlap_ms)?;
                 let new = StoredToken {
                     inherits_warning: old.inherits_warning,
-                    ..new_token(&old.name, &old.roles, old.lifetime_ms)
+                    ..new_token(
+                        &old.name,
+                        &old.roles,
+                        old.full_lifetime_ms.or(old.lifetime_ms),
+                    )
                 };
                 if overlap_ms == 0 {
                     self.revoke(&request.id)?;

@@ -1,18 +1,24 @@
 // The form for a tenant's own settings: suggests attributes, and says that a preview is running.
 
 const FIRST_SUGGESTIONS = 8;
+const MAX_REFRESH_SECONDS = 60;
 
-// Returns the attributes in the table #attributes. Those that make useful labels come first: several values, but not many.
-function sentAttributes() {
+// Returns the attributes in the table #attributes that begin with `scope`. Those that make useful labels come first: several
+// values, but not many. Settings for resources make no such labels, and need those with the most values.
+function sentAttributes(scope = "") {
   const found = new Map();
   for (const { dataset } of document.querySelectorAll("#attributes [data-attribute]")) {
+    if (!dataset.attribute.startsWith(scope)) continue;
     const name = dataset.attribute.slice(dataset.attribute.indexOf(".") + 1);
     const attribute = { name, values: Number(dataset.values), isMany: "many" in dataset };
     // A line of a text area cannot hold every name, and the service is a label already.
     const isUsable = name === name.trim() && !/\p{Cc}/u.test(name) && name !== "service.name";
     if (isUsable && !(found.get(name)?.values > attribute.values)) found.set(name, attribute);
   }
-  const rank = ({ values, isMany }) => (isMany ? 2 : Number(values < 2));
+  const rank = ({ values, isMany }) => {
+    if (scope) return -values;
+    return isMany ? 2 : Number(values < 2);
+  };
   return [...found.values()].sort((one, other) => rank(one) - rank(other) || one.name.localeCompare(other.name));
 }
 
@@ -30,15 +36,15 @@ function suggestion({ name, values, isMany }, field) {
   return button;
 }
 
-// <div data-suggest="ID"> gets a button for each attribute, which adds it to that field or removes it.
+// <div data-suggest="ID" data-scope="PREFIX"> gets a button for each attribute, which adds it to that field or removes it.
 function suggest() {
-  const attributes = sentAttributes();
   for (const list of document.querySelectorAll("[data-suggest]")) {
     const field = document.getElementById(list.dataset.suggest);
+    const attributes = sentAttributes(list.dataset.scope);
     const showsAll = "all" in list.dataset || attributes.length <= FIRST_SUGGESTIONS + 1;
     const shown = showsAll ? attributes : attributes.slice(0, FIRST_SUGGESTIONS);
     const next = list.cloneNode();
-    next.append(shown.length ? "You send:" : "Suggestions appear when spans arrive.", ...shown.map((it) => suggestion(it, field)));
+    next.append(shown.length ? "You send:" : "Suggestions appear when such attributes arrive.", ...shown.map((it) => suggestion(it, field)));
     if (shown.length < attributes.length) {
       const textContent = `${attributes.length - shown.length} more`;
       next.append(Object.assign(document.createElement("button"), { type: "button", textContent }));
@@ -54,6 +60,15 @@ function suggest() {
 addEventListener("DOMContentLoaded", suggest);
 document.addEventListener("refreshed", suggest);
 addEventListener("input", (event) => { if (event.target.closest?.(".control")) suggest(); });
+
+// Each refresh reads the store, so they get rarer while they bring nothing new.
+let lastAttributes;
+document.addEventListener("refreshed", () => {
+  const { dataset } = document.querySelector("main");
+  const attributes = document.getElementById("attributes")?.textContent;
+  if (attributes === lastAttributes) dataset.refresh = Math.min(2 * dataset.refresh, MAX_REFRESH_SECONDS);
+  lastAttributes = attributes;
+});
 
 addEventListener("click", (event) => {
   const button = event.target.closest?.("[data-suggest] button");

@@ -75,11 +75,12 @@ function update(old, next) {
 addEventListener("DOMContentLoaded", () => {
   const main = document.querySelector("main[data-refresh]");
   if (main) {
-    const pause = Number(main.dataset.refresh) * 1000;
+    // Another script may change the interval.
+    const pause = () => Number(main.dataset.refresh) * 1000;
     const again = () => refresh(main)
       .then(() => main.removeAttribute("data-offline"), () => main.setAttribute("data-offline", ""))
-      .finally(() => setTimeout(again, pause));
-    setTimeout(again, pause);
+      .finally(() => setTimeout(again, pause()));
+    setTimeout(again, pause());
   }
 });
 

@@ -25,7 +25,12 @@ impl AccountChange {
 impl StoredToken {
     /// Returns whether a token that it issues would have too many ancestors.
     pub(crate) fn ends_chain(&self) -> bool {
-        self.ancestors.len() >= MAX_ANCESTORS
+        self.steps_left() == 0
+    }
+
+    /// Returns the number of tokens that can follow it in a chain.
+    pub(crate) fn steps_left(&self) -> usize {
+        MAX_ANCESTORS.saturating_sub(self.ancestors.len())
     }
 
     /// Makes it a descendant of its issuer, and of all ancestors of that.

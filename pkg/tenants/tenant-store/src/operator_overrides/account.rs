@@ -22,7 +22,7 @@ use crate::record_store::Loaded;
 const REPEATED_FORM: &str = "This form was sent before, so no further token was issued. If you have lost its token, revoke it and issue another.";
 
 /// The warning for a rotation whose token does not get the lifetime of the old one.
-const SHORTENED: &str = "The new token expires with your credential, so its lifetime is shorter than that of the old one. For a later expiry, ask your operator to issue a token.";
+const SHORTENED: &str = "The new token expires with your credential, so its lifetime is shorter than that of the old one. For a later expiry, ask your operator to rotate it.";
 
 impl OperatorOverrides {
     /// Reads the state and the tokens of a tenant from the store. Cancel-safe.
@@ -147,6 +147,7 @@ impl OperatorOverrides {
                 )
             }));
             warnings.extend(descendants_warning(&account, change, &id, now_ms));
+            warnings.extend(own_tokens::chain_warning(&account, &id));
             return Ok(AccountResponse {
                 issued: is_issued.then_some(NewToken { id, token }),
                 also_revoked,

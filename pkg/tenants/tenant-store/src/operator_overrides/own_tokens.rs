@@ -19,6 +19,9 @@ const MAX_TOKENS: usize = 24;
 /// Maximum number of tokens that a tenant issues in an hour. Revocations need no limit, because each ends a token.
 const MAX_HOURLY_TOKENS: usize = 20;
 
+/// The number of remaining steps in a chain of tokens from which a new token comes with a warning.
+const FEW_STEPS: usize = 14;
+
 const HOUR_MS: i64 = 3_600_000;
 
 /// The longest inherited lifetime in milliseconds: 100 years. A certificate can last longer than a duration can express.
@@ -90,6 +93,7 @@ pub(super) fn bind_to_issuer(
     let end_ms = rights.expires_ms.into_iter().chain(issuer_end_ms).min();
     let end_ms = end_ms.filter(|end_ms| new.expires_ms.is_none_or(|ms| ms > *end_ms));
     if let Some(end_ms) = end_ms {
+        new.full_lifetime_ms = new.lifetime_ms;
         let lifetime_ms = (end_ms - new.created_ms).min(MAX_LIFETIME_MS);
         (new.lifetime_ms, new.expires_ms) = (Some(lifetime_ms), Some(new.created_ms + lifetime_ms));
     }
@@ -109,6 +113,18 @@ pub(super) fn bind_to_issuer(
     end_ms.is_some()
 }
 
+/// Returns the warning for a new token that is near the end of its chain.
+pub(super) fn chain_warning(account: &Account, new_id: &str) -> Option<String> {
+    let new = account.tokens.iter().find(|it| it.id == new_id)?;
+    let steps = new.steps_left();
+    (steps <= FEW_STEPS).then(|| {
+        format!(
+            "The new token is in a long chain of tokens that have issued or rotated each other, which has room for \
+             {steps} more. To start a new chain, rotate it with another credential."
+        )
+    })
+}
+
 /// Rejects a further token if a limit is reached.
 fn check_room(
     rights: &TenantRights,
@@ -124,7 +140,8 @@ fn check_room(
     let mut tokens = account.tokens.iter();
     if tokens.any(|it| rights.token_id.as_ref() == Some(&it.id) && it.ends_chain()) {
         let message = "Your token ends a long chain of tokens that have issued each other, so it can issue \
-                       none. Sign in with another credential, or ask your operator to rotate it.";
+                       none. Each rotation of a token by itself adds to that chain. Rotate it with another \
+                       credential, or ask your operator to rotate it.";
         return Err(invalid("", message));
     }
     if record.issued_by_tenant_after(now_ms - HOUR_MS) >= MAX_HOURLY_TOKENS {

@@ -14,7 +14,7 @@ use server::Access;
 use server::authentication::{hash_token, new_token};
 use tenant_store::AccountChange;
 
-use super::own_tokens::OwnTokens;
+use super::own_tokens::{Manager, OwnTokens};
 use super::{CHANGE, OperatorApi, enabled};
 use crate::api_routes::errors::{API_OFF, NOT_JSON, STORE_FULL, UNKNOWN_TOKEN};
 use crate::api_routes::{ApiRoutes, Operation};
@@ -236,7 +236,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
 async fn change(
     State(api): State<Option<OperatorApi>>,
     Path(tenant): Path<String>,
-    origin: RequestOrigin,
+    Manager(origin): Manager,
     change: AccountChange,
 ) -> Result<Json<AccountResponse>, Rejection> {
     if !origin.is_operator() {

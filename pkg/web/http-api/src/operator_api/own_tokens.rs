@@ -3,7 +3,9 @@
 //! The caller must be a job of the tenant. Responses and errors name neither operators nor the store.
 
 use api::accounts::AccountResponse;
+use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use model::TenantId;
 use overrides::UserOverridesError;
 use server::authentication::{Role, hash_token, new_token};
@@ -18,6 +20,25 @@ use crate::request_origin::RequestOrigin;
 pub(crate) struct OwnTokens<'a> {
     api: &'a OperatorApi,
     origin: &'a RequestOrigin,
+}
+
+/// A sender who is staff, or may manage its own tokens. Others get 403 before their body is read.
+#[derive(Debug)]
+pub(super) struct Manager(pub(super) RequestOrigin);
+
+impl FromRequestParts<Option<OperatorApi>> for Manager {
+    type Rejection = Rejection;
+
+    async fn from_request_parts(
+        parts: &mut Parts,
+        api: &Option<OperatorApi>,
+    ) -> Result<Self, Rejection> {
+        let Ok(origin) = RequestOrigin::from_request_parts(parts, api).await;
+        if !origin.is_operator() {
+            OwnTokens::new(api.as_ref(), &origin)?;
+        }
+        Ok(Self(origin))
+    }
 }
 
 impl<'a> OwnTokens<'a> {

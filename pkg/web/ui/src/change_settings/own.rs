@@ -10,7 +10,7 @@ use api::overrides::{ChangeResponse, OverridesResponse, SettingChange};
 use maud::{Markup, html};
 use serde_json::{Map, Value};
 
-pub use self::control::{Choice, Control, Editor};
+pub use self::control::{Choice, Control, Editor, Scope};
 use self::control::{Notes, described};
 use super::{Input, Outcome, comment, current_settings, is_fine, yaml_field};
 use crate::elements::name;
@@ -22,7 +22,7 @@ pub const PATH: &str = "/own-settings";
 
 const EXAMPLE: &str = "metrics_generator.processor.span_metrics.dimensions: [http.request.method]";
 
-/// The interval at which the page fetches the suggested attributes.
+/// The first interval at which the page fetches the suggested attributes. The script lengthens it once they are stable.
 const REFRESH_SECONDS: u32 = 5;
 
 /// The number of sections that are open even if the tenant has set nothing in them.

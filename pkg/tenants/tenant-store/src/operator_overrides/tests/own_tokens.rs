@@ -146,6 +146,56 @@ async fn rotations_gain_no_time_keep_the_lineage_and_count_as_new_tokens() {
 }
 
 #[tokio::test]
+async fn operators_rotation_restores_the_lifetime_that_own_rotations_have_shortened() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    let lasting = from_value(json!({"roles": ["write"], "expires_in": "100h"})).unwrap();
+    let mut actor = Credential {
+        id: process.step(AccountChange::Issue(lasting)).await,
+        roles: 1,
+        end: 100,
+    };
+    for hour in [90, 92] {
+        process.limits_at(hour);
+        let change = rotate(actor.id.as_ref().unwrap());
+        actor.id = actor.make(&process, change).await.unwrap();
+    }
+    process.limits_at(96);
+    process.step(rotate(actor.id.as_ref().unwrap())).await;
+    let tokens = process.api.account(&acme()).await.unwrap().tokens;
+    let ends = Vec::from_iter(tokens.into_iter().map(|it| it.expires_at.unwrap()));
+    assert_eq!(ends, ["1970-01-09T04:00:00Z"]);
+}
+
+#[tokio::test]
+async fn token_that_rotates_itself_is_warned_before_its_chain_ends() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    let mut actor = Credential {
+        id: process.step(issue()).await,
+        ..IN_A_FILE
+    };
+    for step in 1..=64 {
+        process.limits_at(step);
+        let (tenant, change) = (acme(), rotate(actor.id.as_ref().unwrap()));
+        let author = Attribution::default().by_tenant(actor.rights());
+        let changed = process
+            .api
+            .change_account(&tenant, &change, None, "", "", author);
+        let account = Box::pin(changed).await.unwrap();
+        let room = format!("room for {} more", 64 - step);
+        let is_warned = account.warnings.iter().any(|it| it.contains(&room));
+        assert_eq!(is_warned, step >= 50, "step {step}");
+        actor.id = account.issued.map(|it| it.id);
+    }
+    let change = rotate(actor.id.as_ref().unwrap());
+    assert_eq!(actor.make(&process, change.clone()).await, Err(400));
+    actor.id = IN_A_FILE.make(&process, change).await.unwrap();
+    let change = rotate(actor.id.as_ref().unwrap());
+    actor.make(&process, change).await.unwrap();
+}
+
+#[tokio::test]
 async fn replacement_names_its_issuer_and_keeps_its_warning() {
     let lasting = |lifetime: Option<&str>| {
         AccountChange::Issue(

@@ -12,7 +12,7 @@ use overrides::user_document::comparable;
 use overrides::{ExplainedSetting, Overrides, Processor, TenantConfig, UserDocument};
 use serde_json::{Map, Value};
 use tenant_config::form::{Control, Kind, controls};
-use ui::change_settings::own::{self, Choice, Editor, Section};
+use ui::change_settings::own::{self, Choice, Editor, Scope, Section};
 
 use super::value_text::{self, lines};
 use crate::rejection::Rejection;
@@ -233,7 +233,7 @@ impl Settings {
             explanation: control.explanation.clone(),
             example: control.example.clone(),
             editor: self.editor(control, is_yaml),
-            names_attributes: control.names_attributes,
+            suggests: suggested_scope(control),
             text: edited.map_or(&current, |(sent, _)| &sent.text).clone(),
             was: match edited {
                 Some((_, was)) if self.own.is_none() => was.to_owned(),
@@ -308,6 +308,15 @@ impl SentControl {
     }
 }
 
+/// Returns the attributes that a setting reads. The explanation of one that reads only resources begins by saying so.
+fn suggested_scope(control: &Control) -> Option<Scope> {
+    let scope = match control.explanation.starts_with("Resource attributes") {
+        true => Scope::Resource,
+        false => Scope::Any,
+    };
+    control.names_attributes.then_some(scope)
+}
+
 /// Returns the processors in whose block a setting is.
 fn processors_of(control: &Control) -> impl Iterator<Item = Processor> {
     let below = control.path.strip_prefix("metrics_generator.processor.");
@@ -352,5 +361,22 @@ fn remove(document: &mut Value, keys: &[&str]) {
         if below.is_empty() || is_empty_map(inner) {
             block.shift_remove(*key);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exactly_these_settings_suggest_only_attributes_of_resources() {
+        let all = controls().iter();
+        let found = all.filter(|it| suggested_scope(it) == Some(Scope::Resource));
+        let mut keys = Vec::from_iter(found.filter_map(|it| it.path.rsplit('.').next()));
+        keys.sort_unstable();
+        assert_eq!(
+            keys,
+            ["host_identifiers", "target_info_excluded_dimensions"]
+        );
     }
 }

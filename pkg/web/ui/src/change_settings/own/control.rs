@@ -21,8 +21,8 @@ pub struct Control {
     pub example: String,
     /// The kind of its fields.
     pub editor: Editor,
-    /// Whether to suggest attributes.
-    pub names_attributes: bool,
+    /// The attributes to suggest.
+    pub suggests: Option<Scope>,
     /// The text of the fields. That of checkboxes has one line for each checked one.
     pub text: String,
     /// The text before the viewer's edits.
@@ -37,6 +37,15 @@ pub struct Control {
     pub is_own: bool,
     /// Whether the viewer has marked it for a reset.
     pub is_reset: bool,
+}
+
+/// The attributes that a setting reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Those of spans and resources.
+    Any,
+    /// Only those of resources.
+    Resource,
 }
 
 /// The fields of a control.
@@ -173,8 +182,9 @@ fn editor(control: &Control, is_invalid: bool) -> Markup {
                 p.note.dim { "This is YAML, because the value has special characters." }
             }
         }
-        @if control.names_attributes && !matches!(control.editor, Editor::YamlInstead) {
-            div.suggestions.needs-script data-suggest=(id) role="group" aria-label="Attributes that you send" {}
+        @if control.suggests.is_some() && !matches!(control.editor, Editor::YamlInstead) {
+            div.suggestions.needs-script data-suggest=(id) data-scope=[(control.suggests == Some(Scope::Resource)).then_some("resource.")]
+                role="group" aria-label="Attributes that you send" {}
         }
     }
 }
@@ -185,6 +195,19 @@ pub(super) fn described(value: &Value) -> Markup {
     let text = match value {
         Value::Null => String::new(),
         Value::Bool(is_on) => return html! { (if *is_on { "on" } else { "off" }) },
+        // A text can contain a comma, so each has its own line, as in its field.
+        Value::Array(items) if !items.is_empty() && items.iter().all(Value::is_string) => {
+            let shown = |item: &Value| match scalar(item) {
+                text if text.is_empty()
+                    || text != text.trim()
+                    || text.contains(char::is_control) =>
+                {
+                    item.to_string()
+                }
+                text => text,
+            };
+            return html! { @for (index, item) in items.iter().enumerate() { @if index > 0 { br; } code { bdi { (shown(item)) } } } };
+        }
         Value::Array(items) if !items.iter().any(Value::is_object) => {
             Vec::from_iter(items.iter().map(scalar)).join(", ")
         }
@@ -196,4 +219,20 @@ pub(super) fn described(value: &Value) -> Markup {
 
 fn with_code(text: &str) -> Markup {
     html! { @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn different_lists_read_differently() {
+        let lists = [json!([]), json!([""]), json!(["a, b"]), json!(["a", "b"])];
+        let shown = BTreeSet::from_iter(lists.iter().map(|it| described(it).into_string()));
+        assert_eq!(shown.len(), lists.len(), "{shown:?}");
+    }
 }
