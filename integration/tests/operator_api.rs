@@ -17,6 +17,8 @@ mod accounts;
 mod backup;
 mod changes;
 mod cluster;
+mod own_api;
+mod own_form;
 mod people;
 mod plans;
 mod random_admins;

@@ -3,6 +3,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod changes;
+pub(crate) mod own_tokens;
 pub(crate) mod plans;
 pub(crate) mod usage;
 
@@ -59,6 +60,8 @@ pub struct OperatorApi {
     pub usage: tenant_store::UsageStore,
     /// Estimates series.
     pub tenants: Tenants,
+    /// Whether tenants manage their own tokens.
+    pub has_own_tokens: bool,
     /// Runs the jobs.
     pub scheduler: Scheduler,
 }

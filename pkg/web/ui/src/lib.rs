@@ -38,6 +38,6 @@ pub mod tenants;
 pub mod trace;
 pub mod usage;
 pub mod why;
-mod yaml;
+pub mod yaml;
 
 pub use frame::{Frame, Page, SpanAccess};

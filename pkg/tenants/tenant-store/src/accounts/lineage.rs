@@ -25,7 +25,18 @@ impl AccountChange {
 impl StoredToken {
     /// Returns whether a token that it issues would have too many ancestors.
     pub(crate) fn ends_chain(&self) -> bool {
-        self.ancestors.len() >= MAX_ANCESTORS
+        self.steps_left() == 0
+    }
+
+    /// Returns the number of tokens that can follow it in a chain.
+    pub(crate) fn steps_left(&self) -> usize {
+        MAX_ANCESTORS.saturating_sub(self.ancestors.len())
+    }
+
+    /// Makes it a descendant of its issuer, and of all ancestors of that.
+    pub(crate) fn descend_from(&mut self, issuer: &Self) {
+        self.ancestors.clone_from(&issuer.ancestors);
+        self.ancestors.push(issuer.id.clone());
     }
 
     /// Returns the id of the token that issued it. The credential of a token has the name `TENANT/ID`.
@@ -36,7 +47,7 @@ impl StoredToken {
 }
 
 impl Account {
-    /// Adds the ancestors to the tokens that only name their issuer: a new one, and all that version 0.3.0 has written.
+    /// Adds the ancestors to the tokens that only name their issuer, as all do that version 0.3.0 has written.
     pub(crate) fn link_ancestors(&mut self) {
         let unlinked = std::mem::take(&mut self.tokens);
         for mut token in unlinked {
