@@ -21,6 +21,7 @@ mod problems;
 mod promises;
 mod removal;
 mod scenario;
+mod sdk_retries;
 mod target_info;
 mod untrusted_senders;
 mod usage;

@@ -197,8 +197,7 @@ mod full_suite {
                 if response.status() == 200 {
                     return anyhow::Ok(());
                 }
-                let may_come_again = response.headers().contains_key("retry-after");
-                ensure!(response.status() == 503 && may_come_again, "{response:?}");
+                ensure!(response.status() == 503, "{response:?}");
                 rejected.fetch_add(1, Ordering::Relaxed);
                 tokio::time::sleep(Duration::from_millis(50 + number)).await;
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use prost::Message as _;
+use proto::rpc;
 use spanmill_integration::Spanmill;
 use spanmill_integration::http::client;
 use spanmill_integration::spangen::Spangen;
@@ -58,7 +59,7 @@ async fn tenant_above_its_rate_limit_does_not_affect_another() -> anyhow::Result
 }
 
 #[tokio::test]
-async fn http_clients_get_a_retry_after_header() -> anyhow::Result<()> {
+async fn http_clients_keep_their_back_off_for_a_short_delay() -> anyhow::Result<()> {
     const SPANS: u64 = 1_000;
 
     let spanmill = spanmill().await?;
@@ -82,8 +83,12 @@ async fn http_clients_get_a_retry_after_header() -> anyhow::Result<()> {
         }
         rejected += 1;
         ensure!(response.status() == 429, "{response:?}");
-        let delay = response.headers().get("retry-after").context("no delay")?;
-        let delay = Duration::from_secs(delay.to_str()?.parse()?);
+        let has_header = response.headers().contains_key("retry-after");
+        ensure!(!has_header, "{response:?}");
+        let status = rpc::Status::decode(response.bytes().await?)?;
+        let info = status.details.first().context("no details")?;
+        let delay = rpc::RetryInfo::decode(info.value.as_slice())?.retry_delay;
+        let delay = Duration::try_from(delay.context("no delay")?)?;
         ensure!(delay <= Duration::from_secs(1), "{delay:?}");
         tokio::time::sleep(delay).await;
         let response = post(accepted).await?;

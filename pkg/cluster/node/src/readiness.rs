@@ -19,7 +19,7 @@ use tonic::Code;
 /// Prefix of gRPC's health service. Orchestrators call it without a credential.
 pub const GRPC_HEALTH: &str = "/grpc.health.v1.Health/";
 
-/// `Retry-After` for requests that arrive before the process is ready.
+/// The retry delay for requests that arrive before the process is ready.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A stage in the life of the process, in chronological order.
@@ -126,7 +126,7 @@ impl Readiness {
         let _ = stages.wait_for(|now| *now >= stage).await;
     }
 
-    /// Rejects requests to `routes` with `Retry-After` until a stage is reached. Rejects them
+    /// Rejects requests to `routes` with a retryable status until a stage is reached. Rejects them
     /// before the body is read. gRPC health checks are always served.
     pub fn serves_from(&self, stage: Stage, routes: Router) -> Router {
         routes.route_layer(from_fn_with_state((self.clone(), stage), reject_early))

@@ -17,7 +17,7 @@ use tonic::Code;
 use crate::conversion::ConversionError;
 use crate::limits::LimitError;
 
-/// `Retry-After` for requests whose body took too long to arrive.
+/// The retry delay for requests whose body took too long to arrive.
 const RETRY_AFTER_SLOW_BODY: Duration = Duration::from_secs(1);
 
 /// A request that was not accepted. None of its spans was applied, except with

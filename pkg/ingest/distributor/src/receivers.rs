@@ -38,7 +38,7 @@ const LONG_CONVERSION_BYTES: usize = 64 << 10;
 /// and values in between.
 const CONVERSION_MEMORY_FACTOR: usize = 3;
 
-/// `Retry-After` for a request whose conversion was aborted, which only happens at the end of the
+/// The retry delay for a request whose conversion was aborted, which only happens at the end of the
 /// process.
 const RETRY_AFTER_FAILED_CONVERSION: Duration = Duration::from_secs(1);
 

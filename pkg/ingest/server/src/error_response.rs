@@ -36,6 +36,14 @@ pub struct ErrorResponse {
     pub bad_field: Option<(String, String)>,
 }
 
+/// The shortest delay that `Retry-After` names: the default timeout of OTLP exporters.
+///
+/// The SDKs for Python, JavaScript and Java make five or six attempts, and use the header in place
+/// of their exponential back-off, so a short delay uses up their attempts sooner. No client shortens
+/// its back-off for a `RetryInfo`, so that has every delay. The measurements are in
+/// `docs/operators/receivers.md`.
+const MIN_RETRY_AFTER_HEADER: Duration = Duration::from_secs(10);
+
 const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";
 const BAD_REQUEST: &str = "type.googleapis.com/google.rpc.BadRequest";
 
@@ -121,7 +129,7 @@ impl ErrorResponse {
         status.to_string().into()
     }
 
-    /// Returns an OTLP/HTTP response, with `Retry-After` if the client may retry.
+    /// Returns an OTLP/HTTP response, with `Retry-After` if the client has to wait long.
     pub fn to_http(&self, status: StatusCode, media_type: MediaType) -> Response<Body> {
         let body = match media_type {
             MediaType::Protobuf => self.to_protobuf(),
@@ -151,9 +159,10 @@ impl ErrorResponse {
         }
     }
 
-    /// Adds `Retry-After` to a response if the client may retry.
+    /// Adds `Retry-After` to a response if the client has to wait long. For a short delay, the
+    /// client's own back-off lasts longer.
     pub fn with_retry_after(&self, mut response: Response<Body>) -> Response<Body> {
-        if let Some(delay) = self.retry_after {
+        if let Some(delay) = self.retry_after.filter(|it| *it >= MIN_RETRY_AFTER_HEADER) {
             let headers = response.headers_mut();
             headers.insert(header::RETRY_AFTER, whole_seconds(delay).into());
         }
@@ -189,7 +198,7 @@ fn retry_info_detail(delay: Duration) -> prost_types::Any {
     }
 }
 
-/// Returns the value of `Retry-After`. It is rounded up, because 0 would mean an immediate retry.
+/// Returns the value of `Retry-After`. It is rounded up, so that the retry is not too early.
 fn whole_seconds(delay: Duration) -> u64 {
     delay.as_secs() + u64::from(delay.subsec_nanos() > 0)
 }
@@ -202,7 +211,7 @@ mod tests {
 
     fn overloaded() -> ErrorResponse {
         ErrorResponse::new(Code::Unavailable, "try \"later\"")
-            .retry_after(Duration::from_millis(1_500))
+            .retry_after(Duration::from_millis(11_500))
     }
 
     #[test]
@@ -217,7 +226,7 @@ mod tests {
         assert_eq!(status.details[0].type_url, RETRY_INFO);
         let retry = rpc::RetryInfo::decode(status.details[0].value.as_slice()).unwrap();
         let delay = retry.retry_delay.unwrap();
-        assert_eq!((delay.seconds, delay.nanos), (1, 500_000_000));
+        assert_eq!((delay.seconds, delay.nanos), (11, 500_000_000));
         let bad = rpc::BadRequest::decode(status.details[1].value.as_slice()).unwrap();
         assert_eq!(bad.field_violations[0].field, "spans[3].trace_id");
     }
@@ -226,7 +235,7 @@ mod tests {
     fn json_is_the_canonical_form() {
         assert_eq!(
             overloaded().to_json(),
-            r#"{"code":14,"message":"try \"later\"","details":[{"@type":"type.googleapis.com/google.rpc.RetryInfo","retryDelay":"1.5s"}]}"#
+            r#"{"code":14,"message":"try \"later\"","details":[{"@type":"type.googleapis.com/google.rpc.RetryInfo","retryDelay":"11.5s"}]}"#
         );
         assert_eq!(
             ErrorResponse::new(Code::InvalidArgument, "bad").to_json(),
@@ -239,7 +248,7 @@ mod tests {
         let response = overloaded().to_http(StatusCode::SERVICE_UNAVAILABLE, MediaType::Protobuf);
         assert_eq!(response.status(), 503);
         assert_eq!(response.headers()["content-type"], "application/x-protobuf");
-        assert_eq!(response.headers()["retry-after"], "2");
+        assert_eq!(response.headers()["retry-after"], "12");
         let body = response.into_body().collect().await.unwrap().to_bytes();
         assert_eq!(body, overloaded().to_protobuf());
 
@@ -250,20 +259,30 @@ mod tests {
     }
 
     #[test]
+    fn header_names_only_a_long_delay() {
+        for (millis, want) in [(1_000, None), (9_999, None), (10_000, Some("10"))] {
+            let failure = overloaded().retry_after(Duration::from_millis(millis));
+            let response = failure.to_http(StatusCode::TOO_MANY_REQUESTS, MediaType::Protobuf);
+            let header = response.headers().get(header::RETRY_AFTER);
+            assert_eq!(header.map(|it| it.to_str().unwrap()), want, "{millis}");
+        }
+    }
+
+    #[test]
     fn response_has_the_format_of_its_request() {
         for (sent, want) in [
             ("application/grpc+proto", (200, "application/grpc", None)),
             (
                 "application/x-protobuf",
-                (503, "application/x-protobuf", Some("2")),
+                (503, "application/x-protobuf", Some("12")),
             ),
             (
                 "Application/JSON; charset=utf-8",
-                (503, "application/json", Some("2")),
+                (503, "application/json", Some("12")),
             ),
             (
                 "application/vnd.apache.thrift.binary",
-                (503, "text/plain; charset=utf-8", Some("2")),
+                (503, "text/plain; charset=utf-8", Some("12")),
             ),
         ] {
             let mut request = HeaderMap::new();

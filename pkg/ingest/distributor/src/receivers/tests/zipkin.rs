@@ -143,7 +143,7 @@ async fn rejections_have_a_status_and_a_message() {
     let request = client.post("/api/v2/spans", spans(&["a"]));
     let response = request.send().await.unwrap();
     assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(response.headers()["retry-after"], "2");
+    assert!(!response.headers().contains_key("retry-after"));
 }
 
 #[tokio::test]
@@ -172,7 +172,7 @@ async fn body_without_memory_for_it_or_its_conversion_is_503_and_retryable() {
         let response = client.post("/api/v2/spans", body.clone()).send();
         let response = response.await.unwrap();
         assert_eq!(response.status(), 503, "{name}");
-        assert_eq!(response.headers()["retry-after"], "1", "{name}");
+        assert!(!response.headers().contains_key("retry-after"), "{name}");
         assert_eq!(pushes(&fixture, "zipkin", "overloaded"), 1, "{name}");
         drop(other);
         let again = send(client.post("/api/v2/spans", body.clone())).await;

@@ -190,14 +190,14 @@ async fn rejections_have_status_code_and_message() {
 }
 
 #[tokio::test]
-async fn unavailable_says_when_to_retry() {
+async fn unavailable_leaves_the_back_off_to_the_client() {
     let fixture = Fixture::new(false);
     fixture.recorder.set_result(Err(unavailable()));
     let client = Client::new(&fixture);
     let sent = request(vec![span("a")]).encode_to_vec();
     let response = client.post(PROTOBUF, sent).send().await.unwrap();
     assert_eq!(response.status(), 503);
-    assert_eq!(response.headers()["retry-after"], "2");
+    assert!(!response.headers().contains_key("retry-after"));
     let status = rpc::Status::decode(response.bytes().await.unwrap()).unwrap();
     assert_eq!(status.code, 14);
     assert_eq!(retry_delay(&status), Some(Duration::from_millis(1_500)));
@@ -246,7 +246,7 @@ async fn body_without_memory_for_it_is_503_and_retryable() {
         };
         let response = post().await.unwrap();
         assert_eq!(response.status(), 503, "{name}");
-        assert_eq!(response.headers()["retry-after"], "1", "{name}");
+        assert!(!response.headers().contains_key("retry-after"), "{name}");
         let status = rpc::Status::decode(response.bytes().await.unwrap()).unwrap();
         assert_eq!(retry_delay(&status), Some(Duration::from_secs(1)), "{name}");
         assert_eq!(pushes(&fixture, "otlp_http", "overloaded"), 1, "{name}");
@@ -305,6 +305,6 @@ async fn late_body_is_rejected_with_the_time_limit_and_retryable() {
     let mut response = String::new();
     connection.read_to_string(&mut response).await.unwrap();
     assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
-    assert!(response.contains("\r\nretry-after: 1\r\n"), "{response}");
+    assert!(!response.contains("retry-after"), "{response}");
     assert!(response.contains("longer than 20ms"), "{response}");
 }
