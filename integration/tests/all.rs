@@ -82,6 +82,7 @@ mod service_graph_truth;
 mod settings_reload;
 mod settings_slips;
 mod settings_status;
+mod shared_client;
 mod shutdown_collection;
 mod skipped_tests;
 mod slow_and_many_connections;

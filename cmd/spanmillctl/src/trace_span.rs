@@ -154,10 +154,11 @@ fn explain_with(args: &Args, in_force: Option<TenantConfig>) -> anyhow::Result<S
 }
 
 /// Returns the options of the Zipkin receiver; the defaults without a valid configuration.
-fn zipkin_options(loaded: Option<&Loaded>) -> zipkin::Options {
+fn zipkin_options(loaded: Option<&Loaded>) -> zipkin::Options<'static> {
     let receiver = loaded.and_then(|loaded| loaded.config.distributor.receivers.zipkin.as_ref());
     zipkin::Options {
         parse_string_tags: receiver.is_some_and(|receiver| receiver.parse_string_tags),
+        resource_tags: &[],
     }
 }
 

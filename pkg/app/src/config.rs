@@ -235,6 +235,12 @@ impl AppConfig {
         problems.extend(self.udp_with_authentication());
         problems.extend(self.missing_node_authentication());
         problems.extend(self.operator_api_without_shared_store());
+        if self.distributor.tenant.is_by_attribute() && !self.multitenancy_enabled {
+            problems.push(Problem::new(
+                "distributor.tenant.from",
+                "is attribute, but all spans belong to one tenant; set multitenancy_enabled: true",
+            ));
+        }
         let prefix = &self.http_api_prefix;
         if !prefix.is_empty() && !is_prefix(prefix) {
             problems.push(Problem::new(

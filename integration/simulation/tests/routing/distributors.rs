@@ -22,7 +22,7 @@ use overrides::Overrides;
 use parking_lot::Mutex;
 use placement::{MemberState, Role};
 use ring::RingView;
-use server::{MemoryBudget, NodeAuthentication, NodeAuthenticationConfig, Tenancy};
+use server::{MemoryBudget, NodeAuthentication, NodeAuthenticationConfig};
 use telemetry::MetricsRegistry;
 use tokio::time::{Instant, sleep};
 
@@ -172,9 +172,6 @@ impl Node {
             dependencies,
             done: Arc::default(),
         };
-        let tenancy = Tenancy {
-            multitenancy_enabled: true,
-        };
         let limits = Limits::new(
             overrides,
             MemoryBudget::unlimited(),
@@ -182,7 +179,7 @@ impl Node {
         );
         *self.0.process.lock() = Some(Process {
             incarnation,
-            distributor: Distributor::new(tenancy, pusher, metrics, limits),
+            distributor: Distributor::new(pusher, metrics, limits),
             registry: Arc::new(registry),
             end: Watched::new(End::No),
             in_flight: Arc::default(),

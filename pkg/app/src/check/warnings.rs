@@ -67,7 +67,8 @@ pub(crate) fn for_attention(
     let has_udp = jaeger.is_some_and(|jaeger| {
         jaeger.protocols.thrift_compact.is_some() || jaeger.protocols.thrift_binary.is_some()
     });
-    if has_udp && config.multitenancy_enabled && config.target.distributes() {
+    let needs_header = config.multitenancy_enabled && !config.distributor.tenant.is_by_attribute();
+    if has_udp && needs_header && config.target.distributes() {
         let message = "all spans over UDP are rejected: datagrams cannot name a tenant; remove \
                        thrift_compact and thrift_binary, and send over grpc or thrift_http";
         let setting = "distributor.receivers.jaeger.protocols";

@@ -19,7 +19,6 @@ use http_api::overrides_api::{self, OverridesApi};
 use http_api::services_api::Services;
 use http_api::status_pages::Pages;
 use http_api::web_pages::{self, BROWSER_PAGES, Ui};
-use model::TenantId;
 use node::ShutdownGroup;
 use node::cluster::{HomeCalls, PeerOverrides, ScrapeProxy, StreamCalls};
 use node::operator_commands::OperatorCommands;
@@ -28,11 +27,12 @@ use node::readiness::Stage;
 use query_api::TraceqlApi;
 use query_api::span_queries::SpanQueries;
 use scheduler::{MemoryLimit, Scheduler};
+use server::authentication::RequiredAccess;
 use server::grpc::Health;
 use server::nodes::NODE_PUSH_SERVICE;
 use server::{
-    Authentication, DeclaredRouter, DirectRoute, ListenerRoutes, MemoryBudget, NodeAuthentication,
-    RequestMetrics, Tenancy,
+    Admission, Authentication, DeclaredRouter, DirectRoute, ListenerRoutes, MemoryBudget,
+    NodeAuthentication, RequestMetrics, Tenancy,
 };
 use telemetry::Expected as _;
 use tenant_store::StoredLayers;
@@ -49,6 +49,8 @@ pub(crate) struct Routes<'a> {
     pub(crate) gate: RulesGate,
     /// `None` if everyone has access.
     pub(crate) authentication: Option<Authentication>,
+    /// The access control of receivers.
+    pub(crate) admission: Admission,
     pub(crate) memory_limit: MemoryLimit,
     /// Memory that requests in flight share.
     pub(crate) budget: MemoryBudget,
@@ -121,11 +123,9 @@ impl Routes<'_> {
             route.measure(&self.requests, route_prefix(kind));
             let (gate, needs) = (self.gate.clone(), required.clone());
             route.gate(move |request| gate.rejection(request, &needs));
-            if let Some(authentication) = self.authentication.clone() {
-                route.protect(authentication, self.tenancy, required.clone());
+            if required != RequiredAccess::Public {
+                route.admit(self.admission.clone());
             }
-            let guard = self.deletion.tenant_guard();
-            route.check(move |request| guard.rejection(request, |_, _| required.clone()));
             if kind != ListenerKind::Internal {
                 let readiness = self.pages.readiness.clone();
                 route.check(move |request| readiness.rejection(Stage::Running, request));
@@ -156,6 +156,10 @@ impl Routes<'_> {
     fn with_access_control(&self, kind: ListenerKind, routes: Router) -> Router {
         let rules = Arc::clone(&self.rules);
         let needs = move |method: &Method, path: &str| rules.required(kind, method, path);
+        if kind.accepts_spans() && kind != ListenerKind::Internal {
+            let routes = self.admission.clone().wrap(routes, needs.clone());
+            return self.gate.clone().wrap(routes, needs);
+        }
         // The guard runs after authentication, because a credential can supply the tenant.
         let routes = self.deletion.tenant_guard().guard(routes, needs.clone());
         let routes = match (&self.authentication, kind) {
@@ -454,17 +458,18 @@ impl Routes<'_> {
         let UdpPort { datagrams, config } = port;
         let encoding = config.encoding;
         let readiness = self.pages.readiness.clone();
-        let guard = self.deletion.tenant_guard();
+        let admission = self.admission.clone();
         let handle = move |datagram| {
-            let guard = Arc::clone(&guard);
+            let admission = admission.clone();
             let (distributor, readiness) = (distributor.clone(), readiness.clone());
             async move {
                 // UDP clients cannot be told to retry. The socket's buffer keeps datagrams until
                 // the process is ready.
                 readiness.reaches(Stage::Running).await;
-                // A datagram cannot name a tenant.
-                if guard.reject(&TenantId::single()).is_none() {
-                    distributor.jaeger_datagram(encoding, datagram).await;
+                if let Some(admitted) = admission.admit_datagram() {
+                    distributor
+                        .jaeger_datagram(admitted, encoding, datagram)
+                        .await;
                 }
             }
         };

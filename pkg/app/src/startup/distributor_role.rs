@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use distributor::{
-    ClusterPusher, ClusterPusherDependencies, Distributor, Limits, LocalGenerator, UsageTracker,
+    ClusterPusher, ClusterPusherDependencies, Distributor, Limits, LocalGenerator, SharedRequests,
+    UsageTracker,
 };
 use forwarders::Forwarders;
 use generator::Generator;
@@ -60,8 +61,26 @@ pub(super) fn start(
     )
     .map_err(StartError::Forwarders)?;
     let metrics = common.metrics.distributor.clone();
-    let distributor = Distributor::new(common.tenancy, pusher, metrics, limits);
-    Ok(distributor.with_forwarders(forwarders).with_usage(usage))
+    Ok(Distributor::new(pusher, metrics, limits)
+        .with_forwarders(forwarders)
+        .with_usage(usage)
+        .with_shared_requests(shared_requests(common, mode)))
+}
+
+/// Returns the state for requests whose resources name their tenants; `None` if only headers do.
+fn shared_requests(common: &Common<'_>, mode: &Mode<()>) -> Option<SharedRequests> {
+    let history = mode.cluster().map(|it| it.push_history.clone());
+    let deduplicates = common.config.metrics_generator.deduplicate_pushes;
+    let history = deduplicates.then(|| history.unwrap_or_default());
+    let (overrides, accounts) = (common.overrides.clone(), common.stored_layers.accounts());
+    let directory = mode.cluster().map(|it| it.directory.clone());
+    let generator = mode.generator().cloned();
+    SharedRequests::new(&common.config.distributor.tenant, history, move |tenant| {
+        overrides.has_tenant(tenant)
+            || accounts.has(tenant)
+            || generator.as_ref().is_some_and(|it| it.has_tenant(tenant))
+            || directory.as_ref().is_some_and(|it| it.has_series(tenant))
+    })
 }
 
 /// Creates the client through which a distributor pushes to the generators of a cluster.

@@ -11,6 +11,7 @@ use http_api::tenants::{ProcessState, Tenants};
 use node::cluster::ScrapeProxy;
 use node::readiness::Readiness;
 use server::grpc::Health;
+use server::{Admission, AdmissionDependencies};
 use settings::{Problem, Problems};
 use telemetry::MetricsRegistry;
 
@@ -134,6 +135,12 @@ pub(super) fn routes<'a>(
         config,
         tenancy,
         authentication: common.authentication.clone(),
+        admission: Admission::new(AdmissionDependencies {
+            tenancy,
+            authentication: common.authentication.clone(),
+            admits_shared_clients: config.distributor.tenant.is_by_attribute(),
+            states: Some(components.tenant_deletion.tenant_guard().states()),
+        }),
         distributor: components.distributor.clone(),
         usage: components.usage.clone(),
         generator: generator.cloned(),

@@ -26,6 +26,7 @@ pub(crate) const ALL: [(&str, Conversion); 7] = [
 
 const PARSED: Options = Options {
     parse_string_tags: true,
+    resource_tags: &[],
 };
 
 /// The largest size of the output as a multiple of the input. The shortest reference to a span

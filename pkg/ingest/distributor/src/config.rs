@@ -4,6 +4,7 @@
 //! Collector, as in Tempo.
 
 pub mod receivers;
+pub mod tenant;
 pub mod usage;
 
 use std::time::Duration;
@@ -19,6 +20,7 @@ pub use self::receivers::{
     KeepaliveConfig, OtlpConfig, Protocols, ReceiversConfig, ThriftBinaryConfig,
     ThriftCompactConfig, ThriftHttpConfig, ZipkinConfig,
 };
+pub use self::tenant::{RequestTenantSource, TenantSourceConfig};
 pub use self::usage::{CostAttributionConfig, UsageConfig};
 
 /// The default limit for attributes, as in Tempo.
@@ -31,6 +33,9 @@ pub struct DistributorConfig {
     /// Protocols in which clients send spans. Only those that are named here are enabled. Default:
     /// OTLP over gRPC and HTTP, on loopback.
     pub receivers: ReceiversConfig,
+
+    /// Source of the tenant of requests that name none.
+    pub tenant: TenantSourceConfig,
 
     /// Other endpoints that get a copy of received spans. The overrides of each tenant name the
     /// forwarders that get its spans. Default: none.
@@ -87,6 +92,7 @@ impl Default for DistributorConfig {
     fn default() -> Self {
         Self {
             receivers: ReceiversConfig::default(),
+            tenant: TenantSourceConfig::default(),
             retry_after_on_resource_exhausted: Duration::ZERO,
             max_attribute_bytes: DEFAULT_MAX_ATTRIBUTE_BYTES,
             ring: None,
@@ -113,6 +119,7 @@ impl DistributorConfig {
             &self.forwarders,
             "distributor.forwarders",
         ));
+        problems.extend(self.tenant.validate("distributor.tenant"));
         problems.extend(self.usage.validate("distributor.usage"));
         if self.kafka_write_path_enabled == Some(true) {
             problems.push(Problem::new(

@@ -12,15 +12,16 @@ use futures_util::future::BoxFuture;
 use model::{Push, PushError, PushOutcome, PushSpans, TenantId};
 use otlp::truncate_attributes::truncate_attributes;
 use otlp::validate::{self, Checked, RejectedSpans, SpanRejection};
-use overrides::Processor;
+use overrides::{Processor, TenantConfig};
 use server::client_message::append_message;
-use server::{Overloaded, RequestMemory, Tenancy, leave_connection_task};
+use server::{Overloaded, RequestMemory, leave_connection_task};
 use strum::VariantArray;
 
 use crate::error::{DiscardReason, ReceiveError};
 use crate::limits::Limits;
 use crate::metrics::{DistributorMetrics, Receiver, TenantMetrics};
 use crate::rejections::RejectionLog;
+use crate::shared_requests::SharedRequests;
 use crate::usage::UsageTracker;
 
 /// Validates the spans of a request, checks the limits of its tenant, and sends them to generators.
@@ -28,13 +29,25 @@ use crate::usage::UsageTracker;
 /// Its only state are metrics and rate limits. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Distributor {
-    pub(crate) tenancy: Tenancy,
     generators: Arc<dyn Generators>,
     pub(crate) metrics: DistributorMetrics,
     pub(crate) rejection_log: RejectionLog,
     usage: UsageTracker,
     forwarders: Forwarders,
-    limits: Limits,
+    pub(crate) limits: Limits,
+    /// `None` if only headers name tenants.
+    pub(crate) shared_requests: Option<Arc<SharedRequests>>,
+}
+
+/// A push that is counted as received, and is within its tenant's rate.
+pub(crate) struct AcceptedPush {
+    /// The push without its invalid spans.
+    push: Push,
+    config: Arc<TenantConfig>,
+    longest_attribute: usize,
+    /// The response so far.
+    outcome: PushOutcome,
+    pending: PendingSpans,
 }
 
 /// The generators: that of this process, or those of the cluster.
@@ -59,20 +72,15 @@ impl fmt::Debug for dyn Generators {
 
 impl Distributor {
     /// Makes a distributor that sends spans to `pusher`.
-    pub fn new(
-        tenancy: Tenancy,
-        pusher: impl PushSpans,
-        metrics: DistributorMetrics,
-        limits: Limits,
-    ) -> Self {
+    pub fn new(pusher: impl PushSpans, metrics: DistributorMetrics, limits: Limits) -> Self {
         Self {
-            tenancy,
             generators: Arc::new(pusher),
             metrics,
             rejection_log: RejectionLog::new(),
             usage: UsageTracker::default(),
             forwarders: Forwarders::default(),
             limits,
+            shared_requests: None,
         }
     }
 
@@ -84,6 +92,14 @@ impl Distributor {
     /// Also sends spans to forwarders. Default: no forwarders.
     pub fn with_forwarders(self, forwarders: Forwarders) -> Self {
         Self { forwarders, ..self }
+    }
+
+    /// Also takes requests whose resources name their tenants. Default: none.
+    pub fn with_shared_requests(self, shared: Option<SharedRequests>) -> Self {
+        Self {
+            shared_requests: shared.map(Arc::new),
+            ..self
+        }
     }
 
     /// Removes a deleted or idle tenant: its attributed usage, its requests in forwarders' queues,
@@ -136,7 +152,7 @@ impl Distributor {
             request,
             skip_metrics,
         };
-        self.push_checked(push, checked, memory).await
+        self.deliver(self.accept(push, checked)?, memory).await
     }
 
     /// Pushes like [`push`](Self::push), and counts the spans in the metrics of the receiver.
@@ -152,22 +168,39 @@ impl Distributor {
     ) -> Result<PushOutcome, ReceiveError> {
         let checked = check(&push.request)?;
         let spans = checked.spans;
-        let result = self.push_checked(push, checked, memory).await;
-        let rejected = match &result {
+        let result = match self.accept(push, checked) {
+            Ok(accepted) => self.deliver(accepted, memory).await,
+            Err(error) => Err(error),
+        };
+        self.count_spans(receiver, spans, &result);
+        result
+    }
+
+    /// Counts the spans of a push in the metrics of its receiver.
+    pub(crate) fn count_spans(
+        &self,
+        receiver: Receiver,
+        spans: u64,
+        result: &Result<PushOutcome, ReceiveError>,
+    ) {
+        let rejected = match result {
             Ok(outcome) => outcome.rejected_spans.min(spans),
             Err(_) => spans,
         };
         self.metrics
             .count_receiver_spans(receiver, spans - rejected, rejected);
-        result
     }
 
-    async fn push_checked(
+    /// Counts a push as received, and applies its tenant's rate limit.
+    ///
+    /// # Errors
+    ///
+    /// [`ReceiveError::Limit`].
+    pub(crate) fn accept(
         &self,
         push: Push,
         checked: Checked,
-        memory: RequestMemory,
-    ) -> Result<PushOutcome, ReceiveError> {
+    ) -> Result<AcceptedPush, ReceiveError> {
         let Push {
             tenant, request, ..
         } = push;
@@ -178,26 +211,54 @@ impl Distributor {
             metrics.rejected((*reason).into(), checked.rejected.count(*reason));
         }
         let rejected = checked.rejected.total();
-        let mut outcome = PushOutcome {
+        let outcome = PushOutcome {
             spans: checked.spans,
             rejected_spans: rejected,
             message: describe_rejections(checked.rejected),
         };
         let spans = checked.spans.saturating_sub(rejected);
-        if spans == 0 {
+        let mut pending = PendingSpans { metrics, spans };
+        let config = self.limits.tenant_config(&tenant);
+        if spans > 0 {
+            let bytes = request.len() as u64;
+            self.limits
+                .admit(&tenant, &config.ingestion, bytes, Instant::now())
+                .map_err(|error| pending.reject(error.into()))?;
+        }
+        Ok(AcceptedPush {
+            push: Push {
+                tenant,
+                request: checked.rewritten.map_or(request, Bytes::from),
+                skip_metrics: push.skip_metrics,
+            },
+            config,
+            longest_attribute: checked.longest_attribute,
+            outcome,
+            pending,
+        })
+    }
+
+    /// Sends a push to forwarders and generators. Not cancel-safe, as [`push`](Self::push).
+    ///
+    /// # Errors
+    ///
+    /// [`ReceiveError::Forward`] or [`ReceiveError::Push`].
+    pub(crate) async fn deliver(
+        &self,
+        accepted: AcceptedPush,
+        memory: RequestMemory,
+    ) -> Result<PushOutcome, ReceiveError> {
+        let AcceptedPush {
+            push,
+            config,
+            longest_attribute,
+            mut outcome,
+            mut pending,
+        } = accepted;
+        if pending.spans == 0 {
             return Ok(outcome);
         }
-
-        let mut pending = PendingSpans {
-            metrics: &metrics,
-            spans,
-        };
-        let config = self.limits.tenant_config(&tenant);
-        let bytes = request.len() as u64;
-        self.limits
-            .admit(&tenant, &config.ingestion, bytes, Instant::now())
-            .map_err(|error| pending.reject(error.into()))?;
-        let request = checked.rewritten.map_or(request, Bytes::from);
+        let (tenant, request) = (push.tenant, push.request);
         // Before the generators: if a required forwarder fails, the client sends the request again,
         // and no span of it must have been counted yet.
         let forwarded = self.forwarders.send_required(&tenant, &request, &memory);
@@ -208,11 +269,11 @@ impl Distributor {
         // Only generators get truncated attributes. Forwarders get them unchanged.
         let mut truncated = None;
         let longest = self.limits.max_attribute_bytes(&config.ingestion);
-        if checked.longest_attribute > longest
+        if longest_attribute > longest
             // An error is ignored here: the generator reports it when it reads the spans.
             && let Ok(Some(shorter)) = truncate_attributes(&request, longest)
         {
-            metrics.truncated(shorter.attributes);
+            pending.metrics.truncated(shorter.attributes);
             truncated = Some(shorter.request.into());
         }
         let push = Push {
@@ -256,20 +317,29 @@ impl Distributor {
     }
 }
 
+impl AcceptedPush {
+    /// Counts the spans as rejected, and returns the error.
+    pub(crate) fn reject(&mut self, error: ReceiveError) -> ReceiveError {
+        self.pending.reject(error)
+    }
+}
+
 /// Spans of a push that are not counted yet. If this guard is dropped, for example because the
 /// client disconnects, they count as rejected with the reason `cancelled`.
-struct PendingSpans<'a> {
-    metrics: &'a TenantMetrics,
+struct PendingSpans {
+    metrics: Arc<TenantMetrics>,
     spans: u64,
 }
 
-impl PendingSpans<'_> {
+impl PendingSpans {
     fn count_pushed(&mut self, spans: u64) {
-        self.metrics.pushed(self.take(spans));
+        let spans = self.take(spans);
+        self.metrics.pushed(spans);
     }
 
     fn count_rejected(&mut self, reason: DiscardReason, spans: u64) {
-        self.metrics.rejected(reason, self.take(spans));
+        let spans = self.take(spans);
+        self.metrics.rejected(reason, spans);
     }
 
     /// Counts all pending spans of a push that has failed, and returns its error.
@@ -295,14 +365,14 @@ impl PendingSpans<'_> {
     }
 }
 
-impl Drop for PendingSpans<'_> {
+impl Drop for PendingSpans {
     fn drop(&mut self) {
         self.metrics.rejected(DiscardReason::Cancelled, self.spans);
     }
 }
 
 /// Validates the spans of a request.
-fn check(request: &[u8]) -> Result<Checked, ReceiveError> {
+pub(crate) fn check(request: &[u8]) -> Result<Checked, ReceiveError> {
     prefetch(request);
     validate::check(request).map_err(|source| ReceiveError::Malformed { source })
 }

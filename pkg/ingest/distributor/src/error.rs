@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use forwarders::ForwardError;
 use http::StatusCode;
-use model::PushError;
+use model::{PushError, TenantId};
 use otlp::WireError;
 use otlp::json::JsonError;
 use otlp::validate::SpanRejection;
 use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
 use server::error_response::ErrorResponse;
 use server::{BodyError, TenantError};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::conversion::ConversionError;
 use crate::limits::LimitError;
@@ -21,7 +21,7 @@ use crate::limits::LimitError;
 const RETRY_AFTER_SLOW_BODY: Duration = Duration::from_secs(1);
 
 /// A request that was not accepted. None of its spans was applied, except with
-/// [`PushError::Incomplete`].
+/// [`PushError::Incomplete`] and [`ReceiveError::Part`].
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
     /// It has no valid tenant id.
@@ -30,6 +30,22 @@ pub enum ReceiveError {
     /// Its body could not be read (HTTP only), or there is no memory for it.
     #[error(transparent)]
     Body(#[from] BodyError),
+    /// Its gRPC message could not be read.
+    #[error("{}", .0.message())]
+    Call(Box<Status>),
+    /// The parts of some of its tenants need a retry. The other parts have ended, and the retry skips them.
+    #[error(
+        "the spans of {tenants} of the request's tenants need a retry, such as those of {tenant}"
+    )]
+    Part {
+        /// The tenant of the first such part.
+        tenant: TenantId,
+        /// The number of such parts.
+        tenants: usize,
+        /// The error of the first one.
+        #[source]
+        source: Box<Self>,
+    },
     /// It is not OTLP in protobuf.
     #[error("request is not a valid OTLP trace request")]
     Malformed {
@@ -100,6 +116,8 @@ impl ReceiveError {
     /// Source: <https://opentelemetry.io/docs/specs/otlp/#failures>.
     pub fn grpc_code(&self) -> Code {
         match self {
+            Self::Call(status) => status.code(),
+            Self::Part { source, .. } => source.grpc_code(),
             Self::Tenant(error) => error.grpc_status().code(),
             Self::Body(error) => error.grpc_code(),
             Self::Malformed { .. }
@@ -124,6 +142,8 @@ impl ReceiveError {
     /// <https://opentelemetry.io/docs/specs/otlp/#retryable-response-codes>.
     pub fn http_status(&self) -> StatusCode {
         match self {
+            Self::Call(_) => StatusCode::BAD_REQUEST,
+            Self::Part { source, .. } => source.http_status(),
             Self::Tenant(error) => error.http_status(),
             // Not 408, which clients do not retry: under load it may be this server that reads
             // slowly.
@@ -149,6 +169,8 @@ impl ReceiveError {
     /// Returns the value of the `reason` and `result` labels of the distributor's metrics.
     pub fn discard_reason(&self) -> DiscardReason {
         match self {
+            Self::Call(status) => unread_call_reason(status.code()),
+            Self::Part { source, .. } => source.discard_reason(),
             Self::Tenant(_) => DiscardReason::Unauthenticated,
             Self::Body(BodyError::TooLarge { .. }) => DiscardReason::TooLarge,
             Self::Body(BodyError::Overloaded(_)) => DiscardReason::Overloaded,
@@ -197,8 +219,13 @@ impl ReceiveError {
                 retry_after: Some(delay),
                 ..
             }) => failure.retry_after(*delay),
+            Self::Part { source, .. } => ErrorResponse {
+                message: failure.message,
+                ..source.failure()
+            },
             Self::MalformedJson { source } => failure.bad_field(&source.path, &source.problem),
             Self::Tenant(_)
+            | Self::Call(_)
             | Self::Limit(_)
             | Self::Body(_)
             | Self::Malformed { .. }
@@ -210,6 +237,46 @@ impl ReceiveError {
             | Self::UnknownPath { .. }
             | Self::NotTraces { .. } => failure,
         }
+    }
+
+    /// Returns whether one tenant's part of a request is discarded for this error. Otherwise the client retries.
+    pub(crate) fn is_final_for_part(&self) -> bool {
+        match self {
+            Self::Push(PushError::Incomplete {
+                is_rest_malformed, ..
+            }) => *is_rest_malformed,
+            Self::Body(_)
+            | Self::Call(_)
+            | Self::Part { .. }
+            | Self::Forward(ForwardError::Unavailable { .. } | ForwardError::Unsettled { .. })
+            | Self::Push(PushError::Unavailable { .. }) => false,
+            // A retry would make all tenants of the client wait for the rate of one.
+            Self::Limit(_)
+            | Self::Tenant(_)
+            | Self::Malformed { .. }
+            | Self::MalformedJson { .. }
+            | Self::NotConverted { .. }
+            | Self::Forward(ForwardError::Rejected { .. })
+            | Self::Push(PushError::Malformed { .. })
+            | Self::UnsupportedMediaType { .. }
+            | Self::MethodNotAllowed
+            | Self::UnknownPath { .. }
+            | Self::NotTraces { .. } => true,
+        }
+    }
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the codes are those of gRPC"
+)]
+fn unread_call_reason(code: Code) -> DiscardReason {
+    match code {
+        Code::ResourceExhausted => DiscardReason::TooLarge,
+        Code::Unavailable => DiscardReason::Overloaded,
+        Code::InvalidArgument | Code::Internal => DiscardReason::Malformed,
+        // The client disconnected, or took too long.
+        _ => DiscardReason::Cancelled,
     }
 }
 

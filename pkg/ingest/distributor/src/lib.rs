@@ -1,6 +1,6 @@
 //! The distributor receives spans from clients and sends them to generators.
 //!
-//! Clients send OTLP, Zipkin or Jaeger. The distributor determines the tenant, checks its limits,
+//! Clients send OTLP, Zipkin or Jaeger. The distributor checks the limits of their tenant,
 //! rejects single invalid spans, and passes the others on as the bytes that it received, or that it
 //! converted them to.
 //!
@@ -8,6 +8,7 @@
 //! [`Limits`], and sends the spans to [`forwarders`] and to generators. In a cluster, the
 //! [`ClusterPusher`] of the module `route` chooses the generators and retries, and
 //! [`GeneratorClients`] has the connections to them. The [`PushHistory`] recognizes the retries of clients.
+//! [`SharedRequests`] has what a request needs whose resources name their tenants.
 //!
 //! A new limit per tenant on requests needs a field in [`overrides::IngestionConfig`], and a check
 //! with a [`LimitError`] in [`limits`].
@@ -24,6 +25,8 @@ mod push_history;
 mod receivers;
 mod rejections;
 mod route;
+mod shared_requests;
+mod tenant_attributes;
 mod usage;
 
 pub use self::distributor::Distributor;
@@ -35,6 +38,8 @@ pub use metrics::{DistributorMetrics, TenantTotals};
 pub use push_history::{PushHistory, RECORD_PUSHES};
 pub use rejections::RejectedRequests;
 pub use route::{ClusterPusher, ClusterPusherDependencies, LocalGenerator};
+pub use shared_requests::SharedRequests;
+pub use tenant_attributes::{ResourceTenant, ResourceTenantError, TenantAttributes};
 pub use usage::UsageTracker;
 
 #[cfg(test)]

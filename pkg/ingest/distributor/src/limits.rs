@@ -13,7 +13,8 @@ use overrides::{IngestionConfig, Overrides, RateStrategy, TenantConfig};
 use parking_lot::{Mutex, RwLock};
 use server::MemoryBudget;
 
-use self::leaky_bucket::{BucketFull, LeakyBucket};
+use self::leaky_bucket::BucketFull;
+pub(crate) use self::leaky_bucket::LeakyBucket;
 use crate::config::DistributorConfig;
 
 /// The largest number of tenants with their own bucket.
@@ -142,6 +143,11 @@ impl Limits {
             limit => limit,
         };
         usize::try_from(max).unwrap_or(usize::MAX)
+    }
+
+    /// Takes an admitted push of `bytes` bytes out of the tenant's rate again.
+    pub(crate) fn refund(&self, tenant: &TenantId, bytes: u64) {
+        self.0.bucket(tenant, Instant::now()).lock().remove(bytes);
     }
 
     /// Counts a push of `bytes` bytes towards the tenant's rate.

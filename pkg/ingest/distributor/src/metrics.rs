@@ -16,6 +16,7 @@ use telemetry::MetricsRegistry;
 
 use crate::error::DiscardReason;
 use crate::rejections::{RejectedRequests, TenantRejections};
+use crate::shared_requests::NotAdmitted;
 
 /// The largest number of tenants with their own series: twice what a large hosted service has.
 ///
@@ -40,6 +41,7 @@ pub struct DistributorMetrics {
     pushes: Family<PushLabels, Counter>,
     push_duration: Family<ReceiverLabel, Histogram>,
     receiver_spans: Family<ReceiverSpans, Counter>,
+    not_admitted: Family<NotAdmittedLabel, Counter>,
     tenants: Arc<RwLock<Tenants>>,
 }
 
@@ -145,6 +147,11 @@ struct ReceiverLabel {
     receiver: Receiver,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct NotAdmittedLabel {
+    reason: NotAdmitted,
+}
+
 impl DistributorMetrics {
     /// Creates the metrics and registers each under its full name.
     pub fn register(registry: &mut MetricsRegistry) -> Self {
@@ -196,6 +203,10 @@ impl DistributorMetrics {
                 "Spans in valid requests, by receiver and result: accepted or refused, as the client was \
              told",
             ),
+            not_admitted: registry.add(
+                "spans_not_admitted",
+                "Spans that were discarded because their resource names no tenant that may get them, by reason",
+            ),
             tenants: Arc::new(RwLock::new(Tenants {
                 by_id: HashMap::new(),
                 other: None,
@@ -234,6 +245,17 @@ impl DistributorMetrics {
             .entry(tenant.clone())
             .or_insert_with(|| Arc::new(self.families.for_tenant(tenant.as_str())));
         Arc::clone(metrics)
+    }
+
+    /// Returns whether a tenant has its own series.
+    pub(crate) fn has_tenant(&self, tenant: &TenantId) -> bool {
+        self.tenants.read().by_id.contains_key(tenant)
+    }
+
+    /// Counts spans that no tenant gets. They have no tenant label, because clients can send any name.
+    pub(crate) fn count_not_admitted(&self, reason: NotAdmitted, spans: u64) {
+        let labels = NotAdmittedLabel { reason };
+        self.not_admitted.get_or_create(&labels).inc_by(spans);
     }
 
     /// Removes the series of a tenant until its next push, unless a push is in flight. Returns

@@ -10,6 +10,7 @@ mod progress_store;
 mod record;
 mod record_log;
 mod replication;
+mod settled_parts;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,7 @@ pub(crate) use self::record::{Progress, PushKey, PushRecord, ShareRecord};
 use self::record_log::RecordLog;
 pub(crate) use self::record_log::Urgency;
 pub use self::replication::RECORD_PUSHES;
+pub(crate) use self::settled_parts::SettledParts;
 use crate::metrics::TenantMetrics;
 
 /// The number of complete pushes in one generation, which is 1,900 a second for the whole period. Two generations take
@@ -115,9 +117,13 @@ impl PushHistory {
         urgency: Urgency,
         metrics: &Arc<TenantMetrics>,
     ) {
+        self.add(record, urgency, Arc::downgrade(metrics));
+    }
+
+    fn add(&self, record: PushRecord, urgency: Urgency, reporter: Reporter) {
         let (mut state, now) = (self.0.state.lock(), Instant::now());
         state.log.append(&record, urgency, now);
-        state.merge(record, Arc::downgrade(metrics), now);
+        state.merge(record, reporter, now);
         drop(state);
         if urgency == Urgency::AtOnce {
             self.0.has_urgent.notify_one();

@@ -1,33 +1,31 @@
 //! The receivers: one for each protocol in which clients send spans.
 //!
-//! Each reads a request and its tenant, converts the spans to OTLP, and calls
-//! [`Distributor::push_from`](crate::Distributor::push_from).
+//! Each gets an admitted request, names its format, and encodes the response. [`intake`] has all steps in between.
 
 mod converting_http;
+mod intake;
 mod jaeger_grpc;
 mod jaeger_http;
 mod jaeger_udp;
 mod otlp_grpc;
 mod otlp_http;
-mod unary_grpc;
 mod zipkin;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use axum::body::Body;
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, header};
-use model::{PushError, PushOutcome, TenantId};
+use http::{HeaderMap, HeaderValue, Method, Response, header};
+use model::{PushError, PushOutcome};
 use proto::otlp::collector::{ExportTracePartialSuccess, ExportTraceServiceResponse};
-use server::body_reader::content_length;
-use server::memory_budget::INITIAL_RESERVATION_BYTES;
-use server::{BodyError, RequestMemory, read_held_body};
+use server::grpc::unary_response;
+use server::{Admitted, BodyError, RequestMemory};
+use tonic::body::Body as GrpcBody;
 
 use crate::Distributor;
 use crate::conversion::ConversionError;
 use crate::error::ReceiveError;
-use crate::metrics::{PushResult, Receiver};
+use crate::metrics::Receiver;
 use crate::rejections::Cause;
 
 /// The size in bytes at which a request is converted on another thread. Converting that much takes
@@ -42,10 +40,6 @@ const CONVERSION_MEMORY_FACTOR: usize = 3;
 /// process.
 const RETRY_AFTER_FAILED_CONVERSION: Duration = Duration::from_secs(1);
 
-/// The header, or gRPC metadata key, with which a client asks for no metrics from its spans. Its
-/// value does not matter, as in Tempo.
-const NO_GENERATE_METRICS: &str = "no-generate-metrics";
-
 /// The limits for the body of an HTTP request.
 #[derive(Clone, Copy)]
 struct BodyLimits {
@@ -54,49 +48,12 @@ struct BodyLimits {
 }
 
 impl Distributor {
-    /// Reserves memory for the body of a tenant's request, reads it, and waits for CPU time. The
-    /// memory has to be kept until the push ends.
-    async fn read_body(
-        &self,
-        tenant: &TenantId,
-        parts: &Parts,
-        body: Body,
-        limits: BodyLimits,
-    ) -> Result<(Bytes, RequestMemory), BodyError> {
-        let (max, timeout) = (limits.max_bytes, limits.read_timeout);
-        let memory = RequestMemory::of(&parts.extensions);
-        let expected = content_length(&parts.headers).unwrap_or(INITIAL_RESERVATION_BYTES);
-        // An error is ignored here: without memory, reading discards the body and returns the
-        // error.
-        let _ = self.reserve_memory(tenant, expected.min(max), &memory);
-        let body = read_held_body(&parts.headers, body, max, timeout, &memory).await?;
-        memory.wait_for_cpu().await?;
-        Ok((body, memory))
-    }
-
-    /// Counts a request by its result and duration, and records it if it was rejected.
-    fn count_request(
-        &self,
-        receiver: Receiver,
-        tenant: Option<&TenantId>,
-        result: &Result<PushOutcome, ReceiveError>,
-        started: Instant,
-    ) {
-        let label = match result {
-            Ok(outcome) => PushResult::of(outcome),
-            Err(error) => {
-                self.record_rejection(receiver, tenant, &Cause::of(error));
-                PushResult::Rejected(error.discard_reason())
-            }
-        };
-        self.metrics.count_push(receiver, label, started.elapsed());
-    }
-
     /// Records a request to a wrong path if it can have spans. Probes and browsers do not post.
-    fn record_wrong_path(&self, receiver: Receiver, request: &Parts, error: &ReceiveError) {
+    fn record_wrong_path(&self, receiver: Receiver, request: &mut Parts, error: &ReceiveError) {
         if request.method == Method::POST && matches!(error, ReceiveError::UnknownPath { .. }) {
-            let tenant = self.tenancy.tenant(&request.headers).ok();
-            self.record_rejection(receiver, tenant.as_ref(), &Cause::of(error));
+            let admitted = Admitted::take(&mut request.extensions).ok();
+            let tenant = admitted.as_ref().and_then(Admitted::tenant);
+            self.record_rejection(receiver, tenant, &Cause::of(error));
         }
     }
 }
@@ -106,8 +63,16 @@ fn writer_route(path: &str) -> server::Route {
     server::Route::any(path, server::Access::TenantWriter)
 }
 
-fn skip_metrics(headers: &HeaderMap) -> bool {
-    headers.contains_key(NO_GENERATE_METRICS)
+/// Returns the response to a gRPC call, with the message that `encode` makes.
+fn call_response(
+    result: Result<PushOutcome, ReceiveError>,
+    encode: fn(PushOutcome) -> Vec<u8>,
+) -> Response<GrpcBody> {
+    match result {
+        Ok(outcome) => unary_response(&encode(outcome)),
+        Err(ReceiveError::Call(status)) => status.into_http(),
+        Err(error) => error.failure().to_grpc().into_http(),
+    }
 }
 
 /// Returns the OTLP response. It has `partial_success` only if there are rejected spans or a

@@ -44,7 +44,7 @@ pub(crate) struct Cause {
     pub(crate) reason: DiscardReason,
     exceeds_burst: bool,
     lacks_cpu: bool,
-    message: String,
+    pub(crate) message: String,
 }
 
 /// A tenant's rejected requests, each with the time of its last log line. Reasons and settings bound
@@ -57,15 +57,6 @@ pub(crate) struct TenantRejections(Mutex<Vec<(RejectedRequests, Option<Instant>)
 pub(crate) struct RejectionLog(Arc<HashMap<DiscardReason, LogThrottle>>);
 
 impl Cause {
-    pub(crate) fn new(reason: DiscardReason, message: String) -> Self {
-        Self {
-            reason,
-            exceeds_burst: false,
-            lacks_cpu: false,
-            message: truncated(message),
-        }
-    }
-
     pub(crate) fn of(error: &ReceiveError) -> Self {
         Self {
             exceeds_burst: matches!(
@@ -76,10 +67,8 @@ impl Cause {
                 error,
                 ReceiveError::Body(BodyError::Overloaded(Overloaded::OutOfCpu))
             ),
-            ..Self::new(
-                error.discard_reason(),
-                telemetry::error_chain(error).to_string(),
-            )
+            reason: error.discard_reason(),
+            message: truncated(telemetry::error_chain(error).to_string()),
         }
     }
 

@@ -7,10 +7,14 @@ use overrides::{Overrides, TenantConfig};
 use parking_lot::Mutex;
 use prost::Message;
 use proto::otlp::collector::ExportTraceServiceRequest;
+use proto::otlp::common::{AnyValue, KeyValue, any_value};
+use proto::otlp::resource::Resource;
 use proto::otlp::trace::{ResourceSpans, ScopeSpans, Span};
-use server::{MemoryBudget, Tenancy};
+use server::authentication::{RequiredAccess, Role};
+use server::{Admission, AdmissionDependencies, DeclaredRouter, MemoryBudget, Tenancy};
 use telemetry::{MetricsRegistry, encode_metrics, new_metrics_registry};
 
+use crate::config::{RequestTenantSource, TenantSourceConfig};
 use crate::{Distributor, DistributorConfig, DistributorMetrics, Limits};
 
 /// A generator that records pushes, and returns the same result for each.
@@ -54,6 +58,7 @@ fn limits_within(config: TenantConfig, budget: MemoryBudget) -> Limits {
 pub(crate) struct Fixture {
     pub(crate) distributor: Distributor,
     pub(crate) recorder: Recorder,
+    pub(crate) admission: Admission,
     registry: MetricsRegistry,
 }
 
@@ -83,10 +88,20 @@ impl Fixture {
             multitenancy_enabled,
         };
         Self {
-            distributor: Distributor::new(tenancy, recorder.clone(), metrics, limits),
+            distributor: Distributor::new(recorder.clone(), metrics, limits),
+            admission: Admission::new(AdmissionDependencies {
+                tenancy,
+                ..AdmissionDependencies::default()
+            }),
             recorder,
             registry,
         }
+    }
+
+    /// Puts the admission in front of a receiver.
+    pub(crate) fn admitted(&self, routes: DeclaredRouter) -> axum::Router {
+        let required = |_: &http::Method, _: &str| RequiredAccess::Tenant(Role::Write);
+        self.admission.clone().wrap(routes.into_router(), required)
     }
 
     /// Returns the value of a metric of the distributor, by its name and labels; 0 if it is
@@ -140,6 +155,33 @@ pub(crate) fn request(spans: Vec<Span>) -> ExportTraceServiceRequest {
             }],
             ..Default::default()
         }],
+    }
+}
+
+/// Returns settings with which the attribute `team`, or else `ns`, names the tenant.
+pub(crate) fn by_attribute() -> TenantSourceConfig {
+    TenantSourceConfig {
+        from: RequestTenantSource::Attribute,
+        attributes: vec!["team".into(), "ns".into()],
+        ..TenantSourceConfig::default()
+    }
+}
+
+pub(crate) fn resource_with(
+    attributes: Vec<(&str, any_value::Value)>,
+    spans: usize,
+) -> ResourceSpans {
+    let attribute = |(key, value): (&str, _)| KeyValue {
+        key: key.into(),
+        value: Some(AnyValue { value: Some(value) }),
+        ..Default::default()
+    };
+    ResourceSpans {
+        resource: Some(Resource {
+            attributes: attributes.into_iter().map(attribute).collect(),
+            ..Default::default()
+        }),
+        ..request(vec![span("s"); spans]).resource_spans.remove(0)
     }
 }
 

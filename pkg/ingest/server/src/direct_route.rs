@@ -16,10 +16,9 @@ use futures_util::future::BoxFuture;
 use http::Method;
 use tower::ServiceExt as _;
 
-use crate::authentication::{AccessControl, Authentication, RequiredAccess};
+use crate::admission::Admission;
 use crate::connection_task::leave_connection_task;
 use crate::request_metrics::{RequestMetrics, RouteMetrics};
-use crate::tenancy::Tenancy;
 
 type Handler = Box<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>;
 
@@ -31,7 +30,7 @@ pub struct DirectRoute {
     path: String,
     handler: Handler,
     gate: Option<Check>,
-    access: Option<(AccessControl, RequiredAccess)>,
+    admission: Option<Admission>,
     checks: Vec<Check>,
     metrics: Option<RouteMetrics>,
 }
@@ -56,7 +55,7 @@ impl DirectRoute {
             path: path.to_owned(),
             handler: Box::new(move |request| Box::pin(handler(request))),
             gate: None,
-            access: None,
+            admission: None,
             checks: Vec::new(),
             metrics: None,
         }
@@ -72,14 +71,9 @@ impl DirectRoute {
         self.gate = Some(Box::new(check));
     }
 
-    /// Requires permissions, as [`Authentication::protect`] does. This comes before those of [`check`](Self::check).
-    pub fn protect(
-        &mut self,
-        authentication: Authentication,
-        tenancy: Tenancy,
-        required: RequiredAccess,
-    ) {
-        self.access = Some((AccessControl::new(authentication, tenancy, None), required));
+    /// Requires admission, as [`Admission::wrap`] does. This comes before the checks of [`check`](Self::check).
+    pub fn admit(&mut self, admission: Admission) {
+        self.admission = Some(admission);
     }
 
     /// Adds a check, which returns a response if it rejects a request.
@@ -103,8 +97,8 @@ impl DirectRoute {
         if let Some(rejection) = self.gate.as_ref().and_then(|gate| gate(&request)) {
             return rejection;
         }
-        if let Some((control, required)) = &self.access
-            && let Some(rejection) = control.rejection(required, &mut request).await
+        if let Some(admission) = &self.admission
+            && let Some(rejection) = admission.admit(&mut request).await
         {
             return rejection;
         }

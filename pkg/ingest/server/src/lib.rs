@@ -2,11 +2,12 @@
 //! tenants, limits on connections, sizes and memory, compression, and error responses.
 //!
 //! Start at [`Listener`], which accepts connections and passes requests to [`ListenerRoutes`].
-//! [`Authentication`] and [`Tenancy`] say whose request it is. Its [`RequestMemory`] then takes
+//! [`Authentication`] and [`Tenancy`] say whose request it is; for spans, [`Admission`] applies both. Its [`RequestMemory`] then takes
 //! memory from the [`MemoryBudget`] while [`read_held_body`] or [`grpc::MessageBody`] reads the
 //! body, and waits in the [`CpuFairQueue`] if the CPUs are busy. [`nodes`] has the parts of the
 //! protocol that distributors and generators share.
 
+pub mod admission;
 pub mod authentication;
 pub mod body_reader;
 pub mod client_message;
@@ -40,6 +41,7 @@ mod route_table;
 mod unread_body;
 mod unstarted_requests;
 
+pub use admission::{Admission, AdmissionDependencies, Admitted, SharedClient, TenantStates};
 pub use authentication::{Authentication, AuthenticationConfig};
 pub use body_reader::{BodyError, read_body, read_held_body};
 pub use connection_task::{asks_to_leave_connection_task, leave_connection_task};

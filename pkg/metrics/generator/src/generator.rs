@@ -224,6 +224,11 @@ impl Generator {
         all.map(|(tenant, _)| tenant).collect()
     }
 
+    /// Returns whether a tenant has an instance.
+    pub fn has_tenant(&self, tenant: &TenantId) -> bool {
+        self.tenants.get(tenant).is_some()
+    }
+
     /// Returns the status of a tenant, or `None` if it has no instance.
     pub fn overview(&self, tenant: &TenantId) -> Option<TenantOverview> {
         Some(TenantOverview::of(&*self.tenants.get(tenant)?))

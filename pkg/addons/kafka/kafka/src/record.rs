@@ -173,6 +173,7 @@ impl RecordDecoder {
     fn convert(&self, value: &[u8], request: &mut Vec<u8>) -> Result<bool, Box<dyn Error>> {
         let options = zipkin::Options {
             parse_string_tags: false,
+            resource_tags: &[],
         };
         let json = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
         match self.encoding {

@@ -20,7 +20,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 pub(super) use self::announcement::DataKind;
-use self::announcement::{Announcement, has_bucket, may_have};
+use self::announcement::{Announcement, has_bucket, may_have, names};
 use self::shard_history::ShardHistory;
 use crate::{GeneratorRole, ShutdownGroup};
 
@@ -168,6 +168,13 @@ impl TenantDirectory {
         let time_left = (expires_in / 5 * 4).saturating_sub(now - arrived);
         sleep(time_left.min(time - now)).await;
         true
+    }
+
+    /// Returns whether a generator has announced series of a tenant, with rare false positives.
+    pub fn has_series(&self, tenant: &TenantId) -> bool {
+        let members = self.0.ring.members();
+        let has = |status: &MemberStatus| names(&status.announcement, DataKind::Series, tenant);
+        members.iter().any(has)
     }
 
     /// Returns the ids of the members that may have one kind of a tenant's data, including dead ones.

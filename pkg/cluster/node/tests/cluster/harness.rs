@@ -27,9 +27,7 @@ use proto::otlp::collector::ExportTraceServiceRequest;
 use proto::otlp::trace::{ResourceSpans, ScopeSpans, Span};
 use ring::RingView;
 use server::nodes::NODE_PUSH_ALL;
-use server::{
-    Listener, MemoryBudget, NodeAuthentication, NodeAuthenticationConfig, ServeOptions, Tenancy,
-};
+use server::{Listener, MemoryBudget, NodeAuthentication, NodeAuthenticationConfig, ServeOptions};
 use spanmill_node::push_services::{NodePushDependencies, NodePushMetrics, NodePushService};
 use telemetry::MetricsRegistry;
 use tokio::net::TcpSocket;
@@ -364,9 +362,6 @@ impl Cluster {
             deduplicate_pushes,
             metrics: metrics.clone(),
         });
-        let tenancy = Tenancy {
-            multitenancy_enabled: true,
-        };
         let limits = Limits::new(
             tenants,
             MemoryBudget::unlimited(),
@@ -375,7 +370,7 @@ impl Cluster {
         let cluster = Self {
             nodes,
             ring,
-            distributor: Distributor::new(tenancy, pusher, metrics, limits),
+            distributor: Distributor::new(pusher, metrics, limits),
             registry,
         };
         cluster.update_all_rings(cluster.members());

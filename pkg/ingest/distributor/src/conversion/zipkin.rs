@@ -24,9 +24,11 @@ pub use protobuf::list_of_spans;
 
 /// Options of the conversion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Options {
+pub struct Options<'a> {
     /// Whether tags that look like numbers or booleans are converted to these types.
     pub parse_string_tags: bool,
+    /// Further tags that become attributes of the resource: those that name tenants.
+    pub resource_tags: &'a [String],
 }
 
 /// Converts a list of spans in the JSON of version 1.
@@ -142,7 +144,8 @@ impl<'a> ZipkinSpan<'a> {
         let (status_code, status_message) = status(&mut tags);
         let trace_state = tags.take_text(b"w3c.tracestate").unwrap_or_default();
         let scope = resource::scope(&mut tags);
-        let resource = resource::resource(self.local.service_name, &mut tags);
+        let mut resource = resource::resource(self.local.service_name, &mut tags);
+        resource::move_tags(options.resource_tags, &mut tags, &mut resource);
         if options.parse_string_tags {
             tags.iter_mut().for_each(|(_, value)| parse_value(value));
         }

@@ -185,7 +185,6 @@ impl PushSpans for StrictGenerator {
 async fn undecodable_resource_does_not_affect_others() {
     let fixture = Fixture::new(true);
     let distributor = Distributor::new(
-        Tenancy::default(),
         StrictGenerator,
         fixture.distributor.metrics.clone(),
         limits(TenantConfig::default()),
@@ -222,12 +221,7 @@ impl PushSpans for StuckGenerator {
 async fn spans_of_a_push_that_is_dropped_are_cancelled() {
     let fixture = Fixture::new(true);
     let metrics = fixture.distributor.metrics.clone();
-    let distributor = Distributor::new(
-        Tenancy::default(),
-        StuckGenerator,
-        metrics,
-        limits(TenantConfig::default()),
-    );
+    let distributor = Distributor::new(StuckGenerator, metrics, limits(TenantConfig::default()));
     {
         let tenant = TenantId::parse("acme").unwrap();
         let mut push = pin!(distributor.push(

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// It stores how full it is, and not how much room is left as a token bucket does. So a changed
 /// rate or burst takes effect at once, and bytes that were sent before still count.
 #[derive(Debug)]
-pub(super) struct LeakyBucket {
+pub(crate) struct LeakyBucket {
     /// Bytes in the bucket at the time `at`.
     level: f64,
     /// Bytes per second, as of the last call of [`add`](Self::add).
@@ -17,13 +17,13 @@ pub(super) struct LeakyBucket {
 
 /// The bucket has no room for a push now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct BucketFull {
+pub(crate) struct BucketFull {
     /// The time until there is room; [`Duration::MAX`] at a rate of 0.
     pub(super) wait: Duration,
 }
 
 impl LeakyBucket {
-    pub(super) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
             level: 0.0,
             rate: 0.0,
@@ -34,7 +34,7 @@ impl LeakyBucket {
     /// Adds `bytes` if the bucket then has no more than `burst` bytes.
     ///
     /// Before that it drains for the time since the last call, at `rate` bytes per second.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         now: Instant,
         bytes: u64,
@@ -52,6 +52,11 @@ impl LeakyBucket {
         }
         self.level += bytes as f64;
         Ok(())
+    }
+
+    /// Removes bytes that were added.
+    pub(super) fn remove(&mut self, bytes: u64) {
+        self.level = (self.level - bytes as f64).max(0.0);
     }
 
     /// Returns whether the bucket is the same as a new one.

@@ -23,6 +23,7 @@ fn exported_names_and_labels_are_stable() {
     acme.truncated(4);
     acme.rejected(DiscardReason::InvalidTraceId, 2);
     acme.rejected(DiscardReason::MalformedSpan, 0);
+    metrics.count_not_admitted(NotAdmitted::ForbiddenTenant, 6);
     let duration = Duration::from_millis(1);
     metrics.count_push(Receiver::OtlpGrpc, PushResult::Partial, duration);
     let rejected = PushResult::Rejected(DiscardReason::TooLarge);
@@ -33,6 +34,7 @@ fn exported_names_and_labels_are_stable() {
         r#"spanmill_distributor_spans_received_total{tenant="acme"} 5"#,
         r#"spanmill_distributor_spans_pushed_total{tenant="acme"} 3"#,
         r#"spanmill_distributor_spans_refused_total{tenant="acme",reason="invalid_trace_id"} 2"#,
+        r#"spanmill_distributor_spans_not_admitted_total{reason="forbidden_tenant"} 6"#,
         r#"spanmill_distributor_bytes_received_total{tenant="acme"} 700"#,
         r#"spanmill_distributor_attributes_truncated_total{tenant="acme"} 4"#,
         r#"spanmill_distributor_pushes_total{receiver="otlp_grpc",result="partial"} 1"#,

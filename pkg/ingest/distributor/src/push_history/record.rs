@@ -5,8 +5,9 @@ use std::time::Duration;
 use model::{Push, PushOutcome, hash_request};
 use prost::Message;
 use proto::cluster;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::SettledParts;
 use crate::generator_client::from_message;
 
 /// 96 bits of a hash over a push's bytes and its tenant.
@@ -62,6 +63,9 @@ pub(crate) struct Progress {
     pub(crate) share_of_spans: Vec<u8>,
     #[prost(message, optional, tag = "4")]
     pub(crate) response: Option<cluster::PushOutcome>,
+    /// Only for a request with several tenants, which has no shares.
+    #[prost(message, optional, tag = "5")]
+    pub(crate) settled_parts: Option<SettledParts>,
 }
 
 /// A share that was sent to a generator.
@@ -83,7 +87,21 @@ impl PushKey {
     pub(crate) fn of(push: &Push) -> Self {
         // A push without metrics must not hide a later one that wants them.
         let seed = xxh3_64(push.tenant.as_str().as_bytes()) ^ u64::from(push.skip_metrics);
-        let hash = hash_request(&push.request, seed);
+        Self::hash(&push.request, seed)
+    }
+
+    /// Returns the key of a request with several tenants. `context` has everything else that decides about its parts.
+    pub(crate) fn of_shared<'a>(
+        request: &[u8],
+        skip_metrics: bool,
+        context: impl Iterator<Item = &'a str>,
+    ) -> Self {
+        let add = |seed, text: &str| xxh3_64_with_seed(text.as_bytes(), seed);
+        Self::hash(request, context.fold(u64::from(skip_metrics), add))
+    }
+
+    fn hash(request: &[u8], seed: u64) -> Self {
+        let hash = hash_request(request, seed);
         Self([hash as u32, (hash >> 32) as u32, (hash >> 64) as u32])
     }
 }

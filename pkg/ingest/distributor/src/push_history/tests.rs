@@ -76,7 +76,7 @@ fn incomplete(mut record: PushRecord, tenant: &str, spans: usize) -> PushRecord 
         tenant: tenant.to_owned(),
         shares: vec![ShareRecord::default()],
         share_of_spans: vec![1; spans],
-        response: None,
+        ..Progress::default()
     }));
     record
 }

@@ -2,19 +2,17 @@
 //! respond with plain text.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use http::request::Parts;
 use http::{StatusCode, header};
-use model::{Push, PushOutcome, TenantId};
 use server::{CorsConfig, DeclaredRouter};
 
-use super::{BodyLimits, conversion_error, convert_request, skip_metrics, writer_route};
+use super::intake::{Format, Incoming};
+use super::{BodyLimits, writer_route};
 use crate::Distributor;
-use crate::conversion::ConversionError;
 use crate::error::ReceiveError;
 use crate::metrics::Receiver;
 
@@ -29,15 +27,7 @@ pub(super) struct ConvertingHttpReceiver {
     pub(super) choose_conversion: Box<ChooseConversion>,
 }
 
-type ChooseConversion = dyn Fn(&Parts) -> Result<Conversion, ReceiveError> + Send + Sync;
-type Convert = dyn FnOnce(&[u8]) -> Result<Vec<u8>, ConversionError> + Send;
-
-/// A conversion from a request body to an OTLP request.
-pub(super) struct Conversion {
-    /// The name of the input format, for errors.
-    pub(super) format: &'static str,
-    pub(super) convert: Box<Convert>,
-}
+type ChooseConversion = dyn Fn(&Parts) -> Result<Format, ReceiveError> + Send + Sync;
 
 impl ConvertingHttpReceiver {
     /// Returns the routes: POST to each path.
@@ -52,40 +42,19 @@ impl ConvertingHttpReceiver {
             None => router,
         }
     }
-
-    async fn receive(
-        &self,
-        tenant: TenantId,
-        request: Request,
-    ) -> Result<PushOutcome, ReceiveError> {
-        let (parts, body) = request.into_parts();
-        let Conversion { format, convert } = (self.choose_conversion)(&parts)?;
-        let read = self.distributor.read_body(&tenant, &parts, body, self.body);
-        let (body, memory) = read.await?;
-        let request = convert_request(body, &memory, convert, conversion_error(format)).await?;
-        let push = Push {
-            tenant,
-            request: request.into(),
-            skip_metrics: skip_metrics(&parts.headers),
-        };
-        self.distributor
-            .push_from(self.receiver, push, memory)
-            .await
-    }
 }
 
 /// Responds with 202 and a message for people. Neither protocol has a field for the number of
 /// rejected spans.
 async fn spans(State(http): State<Arc<ConvertingHttpReceiver>>, request: Request) -> Response {
-    let started = Instant::now();
-    // Before the body is read, so that requests without a valid tenant id cost little.
-    let (result, tenant) = match http.distributor.tenancy.tenant(request.headers()) {
-        Ok(tenant) => (http.receive(tenant.clone(), request).await, Some(tenant)),
-        Err(error) => (Err(error.into()), None),
-    };
-    http.distributor
-        .count_request(http.receiver, tenant.as_ref(), &result, started);
-    match result {
+    let (parts, body) = request.into_parts();
+    let format = (http.choose_conversion)(&parts);
+    let incoming = Incoming::http(parts, body, http.body);
+    match http
+        .distributor
+        .receive(http.receiver, incoming, format)
+        .await
+    {
         Ok(outcome) => (StatusCode::ACCEPTED, outcome.message).into_response(),
         Err(error) => error_response(&error),
     }
@@ -96,11 +65,14 @@ async fn not_post() -> Response {
     ([(header::ALLOW, "POST")], response).into_response()
 }
 
-async fn unknown_path(State(http): State<Arc<ConvertingHttpReceiver>>, request: Parts) -> Response {
+async fn unknown_path(
+    State(http): State<Arc<ConvertingHttpReceiver>>,
+    mut request: Parts,
+) -> Response {
     let traces = http.paths.last().copied().unwrap_or_default().to_owned();
     let error = ReceiveError::UnknownPath { traces };
     http.distributor
-        .record_wrong_path(http.receiver, &request, &error);
+        .record_wrong_path(http.receiver, &mut request, &error);
     error_response(&error)
 }
 

@@ -2,20 +2,18 @@
 //!
 //! Source: <https://github.com/jaegertracing/jaeger-idl/blob/main/proto/api_v2/collector.proto>.
 
-use std::time::Instant;
-
 use axum::body::Body;
 use axum::middleware::from_fn_with_state;
 use axum::routing::post;
-use bytes::Bytes;
 use http::Response;
 use http::request::Parts;
 use server::grpc::{Health, MessageBody, accept_call, limit_messages};
-use server::{DeclaredRouter, RequestMemory, Route};
+use server::{DeclaredRouter, Route};
 use tonic::Status;
 use tonic::body::Body as GrpcBody;
 
-use super::{conversion_error, convert_request, writer_route};
+use super::intake::{Format, Incoming};
+use super::{call_response, writer_route};
 use crate::Distributor;
 use crate::config::JaegerGrpcConfig;
 use crate::conversion::jaeger;
@@ -50,15 +48,14 @@ async fn post_spans(
     parts: Parts,
     body: MessageBody<Body>,
 ) -> Response<GrpcBody> {
-    let (receiver, started) = (Receiver::JaegerGrpc, Instant::now());
-    let convert = async |message, memory: RequestMemory| {
-        let to_error = conversion_error("Jaeger protobuf");
-        let converted = convert_request(message, &memory, jaeger::post_spans, to_error);
-        converted.await.map(Bytes::from)
-    };
-    let result = distributor.receive_call(receiver, parts, body, convert);
+    let format = Format::Converted(
+        "Jaeger protobuf",
+        Box::new(|body, _| jaeger::post_spans(body)),
+    );
+    let incoming = Incoming::grpc(parts, body);
+    let result = distributor.receive(Receiver::JaegerGrpc, incoming, Ok(format));
     // A PostSpansResponse has no fields.
-    distributor.finish_call(receiver, result.await, started, |_| Vec::new())
+    call_response(result.await, |_| Vec::new())
 }
 
 async fn unknown() -> Response<GrpcBody> {

@@ -3,7 +3,8 @@
 use http::request::Parts;
 use server::{DeclaredRouter, Route};
 
-use super::converting_http::{Conversion, ConvertingHttpReceiver};
+use super::converting_http::ConvertingHttpReceiver;
+use super::intake::Format;
 use super::{BodyLimits, content_type, media_type, writer_route};
 use crate::Distributor;
 use crate::config::ThriftHttpConfig;
@@ -35,12 +36,12 @@ impl Distributor {
     }
 }
 
-fn choose_conversion(parts: &Parts) -> Result<Conversion, ReceiveError> {
+fn choose_conversion(parts: &Parts) -> Result<Format, ReceiveError> {
     match media_type(&parts.headers).as_str() {
-        "application/x-thrift" | "application/vnd.apache.thrift.binary" => Ok(Conversion {
-            format: "Jaeger Thrift",
-            convert: Box::new(jaeger::batch),
-        }),
+        "application/x-thrift" | "application/vnd.apache.thrift.binary" => Ok(Format::Converted(
+            "Jaeger Thrift",
+            Box::new(|body, _| jaeger::batch(body)),
+        )),
         _ => Err(ReceiveError::UnsupportedMediaType {
             accepted: "application/x-thrift, application/vnd.apache.thrift.binary",
             content_type: content_type(&parts.headers),

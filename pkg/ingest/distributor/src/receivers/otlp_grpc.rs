@@ -2,9 +2,7 @@
 //!
 //! Source: <https://opentelemetry.io/docs/specs/otlp/#otlpgrpc>.
 
-use std::future::ready;
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::body::Body;
 use axum::middleware::from_fn_with_state;
@@ -17,7 +15,8 @@ use server::{DeclaredRouter, DirectRoute, Route};
 use tonic::Status;
 use tonic::body::Body as GrpcBody;
 
-use super::{response, writer_route};
+use super::intake::{Format, Incoming};
+use super::{call_response, response, writer_route};
 use crate::Distributor;
 use crate::config::GrpcReceiverConfig;
 use crate::error::ReceiveError;
@@ -89,11 +88,9 @@ async fn export(
     parts: Parts,
     body: MessageBody<Body>,
 ) -> Response<GrpcBody> {
-    let (receiver, started) = (Receiver::OtlpGrpc, Instant::now());
-    let unchanged = |message, _| ready(Ok(message));
-    let result = distributor.receive_call(receiver, parts, body, unchanged);
-    let encode = |outcome| response(outcome).encode_to_vec();
-    distributor.finish_call(receiver, result.await, started, encode)
+    let incoming = Incoming::grpc(parts, body);
+    let result = distributor.receive(Receiver::OtlpGrpc, incoming, Ok(Format::Otlp));
+    call_response(result.await, |outcome| response(outcome).encode_to_vec())
 }
 
 /// Declares all methods of a service.

@@ -3,7 +3,6 @@
 //! Source: <https://opentelemetry.io/docs/specs/otlp/#otlphttp>.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -11,17 +10,14 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, header};
-use model::{Push, PushOutcome, TenantId};
 use prost::Message;
 use proto::otlp::collector::ExportTraceServiceResponse;
 use serde_json::json;
-use server::client_message::append_message;
 use server::error_response::MediaType;
 use server::{DeclaredRouter, DirectRoute, Route};
 
-use super::{
-    BodyLimits, content_type, convert_request, media_type, response, skip_metrics, writer_route,
-};
+use super::intake::{Format, Incoming};
+use super::{BodyLimits, content_type, media_type, response, writer_route};
 use crate::Distributor;
 use crate::config::HttpReceiverConfig;
 use crate::error::ReceiveError;
@@ -76,60 +72,24 @@ impl Distributor {
 }
 
 async fn traces(State(state): State<Arc<HttpState>>, request: Request) -> Response {
-    let started = Instant::now();
-    let media_type = otlp_media_type(request.headers());
-    let distributor = &state.distributor;
-    // Before the body is read, so that requests without a valid tenant id cost little.
-    let (result, tenant) = match distributor.tenancy.tenant(request.headers()) {
-        Ok(tenant) => (
-            receive(&state, tenant.clone(), media_type, request).await,
-            Some(tenant),
-        ),
-        Err(error) => (Err(error.into()), None),
+    let (parts, body) = request.into_parts();
+    let media_type = otlp_media_type(&parts.headers);
+    let format = match media_type {
+        Some(MediaType::Protobuf) => Ok(Format::Otlp),
+        Some(MediaType::Json) => Ok(Format::OtlpJson),
+        None => Err(ReceiveError::UnsupportedMediaType {
+            accepted: "application/x-protobuf, application/json",
+            content_type: content_type(&parts.headers),
+        }),
     };
-    distributor.count_request(Receiver::OtlpHttp, tenant.as_ref(), &result, started);
-    match result {
+    let incoming = Incoming::http(parts, body, state.body);
+    let result = state
+        .distributor
+        .receive(Receiver::OtlpHttp, incoming, format);
+    match result.await {
         Ok(outcome) => success_response(&response(outcome), media_type.unwrap_or(MediaType::Json)),
         Err(error) => error_response(&error, media_type),
     }
-}
-
-async fn receive(
-    state: &HttpState,
-    tenant: TenantId,
-    media_type: Option<MediaType>,
-    request: Request,
-) -> Result<PushOutcome, ReceiveError> {
-    let distributor = &state.distributor;
-    let (parts, body) = request.into_parts();
-    let Some(media_type) = media_type else {
-        return Err(ReceiveError::UnsupportedMediaType {
-            accepted: "application/x-protobuf, application/json",
-            content_type: content_type(&parts.headers),
-        });
-    };
-    let read = distributor.read_body(&tenant, &parts, body, state.body);
-    let (body, memory) = read.await?;
-    let (request, first_error) = match media_type {
-        MediaType::Protobuf => (body, None),
-        MediaType::Json => {
-            let to_error = |source| ReceiveError::MalformedJson { source };
-            let converted =
-                convert_request(body, &memory, otlp::json::to_protobuf, to_error).await?;
-            (converted.request.into(), converted.first_error)
-        }
-    };
-    let push = Push {
-        tenant,
-        request,
-        skip_metrics: skip_metrics(&parts.headers),
-    };
-    let pushed = distributor.push_from(Receiver::OtlpHttp, push, memory);
-    let mut outcome = pushed.await?;
-    if let Some(error) = first_error {
-        append_message(&mut outcome.message, &error.to_string());
-    }
-    Ok(outcome)
 }
 
 async fn not_post(headers: HeaderMap) -> Response {
@@ -140,7 +100,7 @@ async fn not_post(headers: HeaderMap) -> Response {
     response
 }
 
-async fn unknown_path(State(state): State<Arc<HttpState>>, request: Parts) -> Response {
+async fn unknown_path(State(state): State<Arc<HttpState>>, mut request: Parts) -> Response {
     // SDKs append the signal's path to their endpoint, which may have a path of its own.
     let error = match request.uri.path().rsplit_once("/v1/") {
         Some((_, "metrics")) => ReceiveError::NotTraces { signal: "metrics" },
@@ -151,7 +111,7 @@ async fn unknown_path(State(state): State<Arc<HttpState>>, request: Parts) -> Re
     };
     state
         .distributor
-        .record_wrong_path(Receiver::OtlpHttp, &request, &error);
+        .record_wrong_path(Receiver::OtlpHttp, &mut request, &error);
     error_response(&error, otlp_media_type(&request.headers))
 }
 

@@ -3,7 +3,8 @@
 use http::request::Parts;
 use server::{DeclaredRouter, Route};
 
-use super::converting_http::{Conversion, ConvertingHttpReceiver};
+use super::converting_http::ConvertingHttpReceiver;
+use super::intake::Format;
 use super::{BodyLimits, content_type, media_type, writer_route};
 use crate::Distributor;
 use crate::config::ZipkinConfig;
@@ -22,9 +23,7 @@ impl Distributor {
 
     /// Returns the routes of the Zipkin port: POST to the paths for spans of both versions.
     pub fn zipkin_router(&self, config: &ZipkinConfig) -> DeclaredRouter {
-        let options = Options {
-            parse_string_tags: config.parse_string_tags,
-        };
+        let parse_string_tags = config.parse_string_tags;
         let receiver = ConvertingHttpReceiver {
             distributor: self.clone(),
             receiver: Receiver::Zipkin,
@@ -33,17 +32,17 @@ impl Distributor {
                 max_bytes: config.max_body_bytes(),
                 read_timeout: config.body_read_timeout(),
             },
-            choose_conversion: Box::new(move |parts| choose_conversion(parts, options)),
+            choose_conversion: Box::new(move |parts| choose_conversion(parts, parse_string_tags)),
         };
         receiver.router(&config.cors)
     }
 }
 
-fn choose_conversion(parts: &Parts, options: Options) -> Result<Conversion, ReceiveError> {
+fn choose_conversion(parts: &Parts, parse_string_tags: bool) -> Result<Format, ReceiveError> {
     let is_v1 = parts.uri.path() == V1_SPANS;
     let media_type = media_type(&parts.headers);
     // Any other media type counts as JSON, as in the OpenTelemetry Collector.
-    let (format, convert): (_, fn(&[u8], Options) -> _) = match media_type.as_str() {
+    let (format, convert): (_, fn(&[u8], Options<'_>) -> _) = match media_type.as_str() {
         "application/x-thrift" => {
             return Err(ReceiveError::UnsupportedMediaType {
                 accepted: "application/json, application/x-protobuf",
@@ -56,8 +55,12 @@ fn choose_conversion(parts: &Parts, options: Options) -> Result<Conversion, Rece
         }
         _ => ("Zipkin JSON", zipkin::v2_json),
     };
-    Ok(Conversion {
-        format,
-        convert: Box::new(move |body| convert(body, options)),
-    })
+    let convert = move |body: &[u8], resource_tags: &[String]| {
+        let options = Options {
+            parse_string_tags,
+            resource_tags,
+        };
+        convert(body, options)
+    };
+    Ok(Format::Converted(format, Box::new(convert)))
 }

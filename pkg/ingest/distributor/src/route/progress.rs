@@ -91,7 +91,7 @@ impl<'a> ProgressGuard<'a> {
             tenant: self.context.push.tenant.to_string(),
             shares: shares.collect(),
             share_of_spans: self.share_of_spans(),
-            response: None,
+            ..Progress::default()
         };
         self.record(Some(progress), Urgency::AtOnce);
         true

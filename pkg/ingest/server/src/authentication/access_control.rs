@@ -154,37 +154,45 @@ impl AccessControl {
         response
     }
 
-    /// Checks a request. Returns the response if it is rejected.
-    pub(crate) async fn rejection(
+    /// Checks a request, and adds its permissions to its extensions. Returns the response if it is rejected.
+    async fn rejection(
         &self,
         required: &RequiredAccess,
         request: &mut Request,
     ) -> Option<Response> {
-        let error = self.authorize(required, request).await.err()?;
+        if *required == RequiredAccess::Public {
+            return None;
+        }
+        let admit = |request: &mut Request, permissions| self.admit(required, request, permissions);
+        let error = self.authorize(required, request, admit).await.err()?;
+        Some(self.reject(&error, request))
+    }
+
+    /// Counts a rejected request, and returns its response.
+    pub(crate) fn reject(&self, error: &AccessError, request: &Request) -> Response {
         let pages = self.pages.filter(|pages| pages.are_opened_by(request));
         // This redirect is the usual way to the sign-in form, so it does not count as a rejection.
         if pages.is_some() && error.is_solved_by_signing_in() {
-            return Some(sign_in::redirect(request.uri()));
+            return sign_in::redirect(request.uri());
         }
-        self.authentication.record_rejection(&error);
-        Some(match pages {
-            Some(pages) => pages.rejection(request.uri(), &error),
+        self.authentication.record_rejection(error);
+        match pages {
+            Some(pages) => pages.rejection(request.uri(), error),
             None => error.response(request.headers()),
-        })
+        }
     }
 
-    /// Checks the permissions of a request, and adds them to its extensions.
-    async fn authorize(
+    /// Checks the credential of a request, and returns the result of `permit` for its permissions. A person has
+    /// several sets of them, and the first that suffices counts.
+    pub(crate) async fn authorize<T>(
         &self,
         required: &RequiredAccess,
         request: &mut Request,
-    ) -> Result<(), AccessError> {
-        if *required == RequiredAccess::Public {
-            return Ok(());
-        }
+        permit: impl Fn(&mut Request, Arc<Permissions>) -> Result<T, AccessError>,
+    ) -> Result<T, AccessError> {
         let permissions = self.permissions(request).await?;
         if permissions.groups.is_empty() {
-            return self.admit(required, request, permissions);
+            return permit(request, permissions);
         }
         // The proxy adds its credential to the requests that other sites make through the browser, too.
         if !request.method().is_safe() && !sign_in::is_own_form(request.uri(), request.headers()) {
@@ -213,8 +221,8 @@ impl AccessControl {
         }
         let mut first_error = None;
         for person in choices {
-            match self.admit(required, request, Arc::new(person)) {
-                Ok(()) => return Ok(()),
+            match permit(request, Arc::new(person)) {
+                Ok(permitted) => return Ok(permitted),
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }

@@ -197,7 +197,7 @@ impl Permissions {
     }
 
     /// Returns the permitted tenant if there is only one.
-    pub(super) fn only_tenant(&self) -> Option<&TenantId> {
+    pub(crate) fn only_tenant(&self) -> Option<&TenantId> {
         match &self.tenants {
             AllowedTenants::Only(tenants) if tenants.len() == 1 => tenants.first(),
             AllowedTenants::All | AllowedTenants::Only(_) => None,

@@ -17,10 +17,10 @@ use generator::{Generator, TenantDeletion, TenantDeletionError};
 use http::Method;
 use model::TenantId;
 use parking_lot::RwLock;
-use server::Tenancy;
 use server::authentication::{
     AccessError, AuthenticationMetrics, Permissions, RequiredAccess, Role, SignedIn,
 };
+use server::{Tenancy, TenantStates};
 use telemetry::LogThrottle;
 use tenant_store::{Accounts, Tombstone};
 
@@ -124,14 +124,36 @@ impl TenantGuard {
         &self.accounts
     }
 
+    /// Returns the checks for the admission of spans.
+    pub fn states(self: Arc<Self>) -> TenantStates {
+        let guard = Arc::clone(&self);
+        TenantStates {
+            reject: Box::new(move |tenant| guard.reject(tenant)),
+            inspect: Box::new(move |tenant| Some(self.inactive(tenant)?.1)),
+        }
+    }
+
+    fn are_all_active(&self) -> bool {
+        self.tenants.read().is_empty()
+            && self.stored.read().is_empty()
+            && !self.accounts.has_suspended()
+    }
+
+    /// Returns the state of a tenant that is not active, with the error for its requests.
+    fn inactive(&self, tenant: &TenantId) -> Option<(TenantState, AccessError)> {
+        if self.are_all_active() {
+            return None;
+        }
+        match self.state(tenant) {
+            TenantState::Active => None,
+            state @ TenantState::Suspended => Some((state, AccessError::Suspended)),
+            state @ TenantState::Deleted => Some((state, AccessError::Deleted)),
+        }
+    }
+
     /// Returns the error for a request of a tenant that is not active, and counts it.
     pub fn reject(&self, tenant: &TenantId) -> Option<AccessError> {
-        let state = self.state(tenant);
-        let error = match state {
-            TenantState::Active => return None,
-            TenantState::Suspended => AccessError::Suspended,
-            TenantState::Deleted => AccessError::Deleted,
-        };
+        let (state, error) = self.inactive(tenant)?;
         self.metrics.rejected(&error);
         if let Some(suppressed) = self.log.admit() {
             tracing::warn!(%tenant, suppressed, "rejected a request of a {} tenant", state.name());
@@ -163,10 +185,7 @@ impl TenantGuard {
         request: &Request,
         needs: impl Fn(&Method, &str) -> RequiredAccess,
     ) -> Option<Response> {
-        if self.tenants.read().is_empty()
-            && self.stored.read().is_empty()
-            && !self.accounts.has_suspended()
-        {
+        if self.are_all_active() {
             return None;
         }
         let (uri, headers) = (request.uri(), request.headers());

@@ -173,14 +173,13 @@ async fn tenant_page_shows_limits_when_every_span_was_discarded() {
     };
     let (generator, tenants) = tenants(config);
     let distributor = tenants.distributor.clone();
-    let tenancy = server::Tenancy::default();
     let config = distributor::DistributorConfig::default();
     let limits = distributor::Limits::new(
         tenants.overrides.clone(),
         server::MemoryBudget::unlimited(),
         &config,
     );
-    let front = distributor::Distributor::new(tenancy, generator.clone(), distributor, limits);
+    let front = distributor::Distributor::new(generator.clone(), distributor, limits);
     let site = Site { generator, tenants };
     // A resource with one span without ids.
     let request = axum::body::Bytes::from_static(&[0x0a, 4, 0x12, 2, 0x12, 0]);

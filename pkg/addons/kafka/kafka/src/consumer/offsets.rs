@@ -359,7 +359,7 @@ mod tests {
     use distributor::{Distributor, DistributorConfig, DistributorMetrics, Limits};
     use model::{Clock, Push, PushError, PushOutcome, PushSpans, TenantId};
     use overrides::{Overrides, TenantConfig};
-    use server::{MemoryBudget, Tenancy};
+    use server::MemoryBudget;
     use streams::{Generators, Log, Origin};
 
     use super::*;
@@ -403,7 +403,7 @@ mod tests {
             generators: Box::new(NoGenerators),
             call: Box::new(|_, _| Box::pin(std::future::pending())),
             state_of: Arc::new(|_| api::accounts::TenantState::Active),
-            distributor: Distributor::new(Tenancy::default(), NoGenerators, metrics, limits),
+            distributor: Distributor::new(NoGenerators, metrics, limits),
             clock: Clock::manual(0),
             started_ms: 0,
             metrics: KafkaMetrics::register(&mut registry),

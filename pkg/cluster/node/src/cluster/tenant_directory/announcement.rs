@@ -84,6 +84,12 @@ pub(super) fn may_have(announcement: &str, kind: DataKind, tenant: &TenantId) ->
     }
 }
 
+/// Returns whether an announcement has a filter that contains a tenant, and does not contain every other one.
+pub(super) fn names(announcement: &str, kind: DataKind, tenant: &TenantId) -> bool {
+    let filter = announcement.split(',').nth(kind as usize);
+    !matches!(filter, None | Some("" | FULL)) && may_have(announcement, kind, tenant)
+}
+
 fn filter<'a>(tenants: impl ExactSizeIterator<Item = &'a TenantId>, max_chars: usize) -> String {
     let length = match tenants.len() {
         0 => 0,
@@ -135,6 +141,16 @@ mod tests {
         );
         assert_eq!(&*Announcement::default().encode(true), ",,,bucket");
         assert!(has_bucket(",,,bucket") && !has_bucket(",,"));
+    }
+
+    #[test]
+    fn only_a_filter_that_excludes_others_names_a_tenant() {
+        let all = tenants(20_000);
+        let is_named = |text: &str| names(text, DataKind::Spans, &all[0]);
+        assert!(is_named(&with_spans(&all[..2])));
+        for text in [&*with_spans(&all[1..3]), &with_spans(&all), "", ",,"] {
+            assert!(!is_named(text), "{text}");
+        }
     }
 
     #[test]

@@ -121,6 +121,22 @@ pub(super) fn resource<'a>(service_name: Text<'a>, tags: &mut Attributes<'a>) ->
     resource
 }
 
+/// Moves the tags with these names to a resource, unless it has such an attribute.
+pub(super) fn move_tags<'a>(
+    names: &[String],
+    tags: &mut Attributes<'a>,
+    resource: &mut Attributes<'a>,
+) {
+    if names.is_empty() {
+        return;
+    }
+    let is_wanted =
+        |key: &[u8]| names.iter().any(|name| name.as_bytes() == key) && resource.get(key).is_none();
+    for (key, value) in tags.take_all(is_wanted).iter() {
+        resource.push(key.clone(), value.clone());
+    }
+}
+
 fn is_resource_tag(key: &[u8]) -> bool {
     let known = RESOURCE_TAGS.binary_search_by(|known| known.as_bytes().cmp(key));
     known.is_ok()

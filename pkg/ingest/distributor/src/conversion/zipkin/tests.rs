@@ -332,6 +332,7 @@ fn strings_become_numbers_only_if_configured() {
     let body = json!([{"traceId": TRACE, "id": "1", "timestamp": START, "tags": tags}]).to_string();
     let options = Options {
         parse_string_tags: true,
+        resource_tags: &[],
     };
     let (_, span) = single_span(&v2_json(body.as_bytes(), options).unwrap());
     let mut want = texts(&[("t", "1."), ("long", &"9".repeat(30))]);

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use super::super::attributes::{Attributes, Text, Value};
 use super::super::otlp_output::{Event, LimitedList, Scope, Span, SpanKind, StatusCode};
 use super::json::{EndpointJson, Micros, Str};
+use super::resource::move_tags;
 use super::{Converted, Endpoint, Options, parse_value, set_remote_endpoint, status_code};
 
 /// The service name of spans without an annotation that has one.
@@ -51,7 +52,7 @@ struct BinaryAnnotationJson<'a> {
 }
 
 /// Decodes and converts a span.
-pub(super) fn span(text: &str, options: Options) -> serde_json::Result<Converted<'_>> {
+pub(super) fn span<'a>(text: &'a str, options: Options<'_>) -> serde_json::Result<Converted<'a>> {
     let json: SpanJson<'_> = serde_json::from_str(text)?;
     let mut span = Span {
         trace_id: json.trace_id.id(),
@@ -62,12 +63,18 @@ pub(super) fn span(text: &str, options: Options) -> serde_json::Result<Converted
     };
     span.events = LimitedList::with_dropped(json.annotations.dropped);
     let (endpoint_of_kind, event_service) = annotations(json.annotations.kept, &mut span);
-    let service = binary_annotations(json.binary_annotations, &mut span, options);
+    let service = binary_annotations(json.binary_annotations, &mut span);
     let mut endpoint = endpoint_of_kind.unwrap_or_default();
     for fallback in [service, event_service] {
         if endpoint.service_name.is_empty() {
             endpoint.service_name = fallback;
         }
+    }
+    let mut resource = resource(endpoint);
+    move_tags(options.resource_tags, &mut span.attributes, &mut resource);
+    if options.parse_string_tags {
+        let tags = span.attributes.iter_mut();
+        tags.for_each(|(_, value)| parse_value(value));
     }
     if json.timestamp.0 != 0 {
         span.start = json.timestamp.0.saturating_mul(1_000);
@@ -79,7 +86,7 @@ pub(super) fn span(text: &str, options: Options) -> serde_json::Result<Converted
         span.attributes.set(absent, Value::Bool(true));
     }
     Ok(Converted {
-        resource: resource(endpoint),
+        resource,
         scope: Scope::default(),
         span,
     })
@@ -139,7 +146,6 @@ fn annotations<'a>(
 fn binary_annotations<'a>(
     list: LimitedList<BinaryAnnotationJson<'a>>,
     span: &mut Span<'a>,
-    options: Options,
 ) -> Text<'a> {
     let (mut endpoint_service, mut component) = (Text::default(), Text::default());
     let mut tags = Attributes::default();
@@ -166,9 +172,6 @@ fn binary_annotations<'a>(
     }
     tags.deduplicate();
     (span.status_code, span.status_message) = status(&mut tags);
-    if options.parse_string_tags {
-        tags.iter_mut().for_each(|(_, value)| parse_value(value));
-    }
     span.attributes = tags;
     if endpoint_service.is_empty() {
         component

@@ -1,5 +1,6 @@
 //! Requests wait for CPU time when the CPUs are busy.
 
+use axum::body::Body;
 use futures_util::FutureExt as _;
 use server::CpuFairQueue;
 use server::grpc::Health;
@@ -27,12 +28,10 @@ async fn requests_wait_for_cpu_time_when_the_cpus_are_busy() {
         let distributor = &fixture.distributor;
         let health = Health::new(Shutdown::new());
         let router = match path {
-            EXPORT => distributor
-                .grpc_router(&GrpcReceiverConfig::default(), &health)
-                .into_router(),
-            _ => distributor
-                .http_router(&HttpReceiverConfig::default())
-                .into_router(),
+            EXPORT => {
+                fixture.admitted(distributor.grpc_router(&GrpcReceiverConfig::default(), &health))
+            }
+            _ => fixture.admitted(distributor.http_router(&HttpReceiverConfig::default())),
         };
         let send = || {
             let request = ::http::Request::post(path).header("content-type", content_type);

@@ -32,10 +32,7 @@ impl Client {
         };
         let health = Health::new(Shutdown::new());
         health.set_serving(true);
-        let router = fixture
-            .distributor
-            .grpc_router(&config, &health)
-            .into_router();
+        let router = fixture.admitted(fixture.distributor.grpc_router(&config, &health));
         let served = Served::new(router, config.serve_options(None, None));
         let uri = format!("http://{}", served.address);
         Self {

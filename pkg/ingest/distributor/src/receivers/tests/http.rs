@@ -37,7 +37,7 @@ impl Client {
     ) -> Self {
         // Fails if another test has installed it already.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let router = fixture.distributor.http_router(config).into_router();
+        let router = fixture.admitted(fixture.distributor.http_router(config));
         Self {
             http: version(reqwest::Client::builder()).build().unwrap(),
             served: Served::new(router, config.serve_options(None, None)),

@@ -26,10 +26,7 @@ fn serve_grpc(fixture: &Fixture) -> Served {
         ..JaegerGrpcConfig::default()
     };
     let health = Health::new(Shutdown::new());
-    let router = fixture
-        .distributor
-        .jaeger_grpc_router(&config, &health)
-        .into_router();
+    let router = fixture.admitted(fixture.distributor.jaeger_grpc_router(&config, &health));
     Served::new(router, config.serve_options(None, None))
 }
 
@@ -128,10 +125,7 @@ async fn http_accepts_thrift_and_responds_with_a_status() {
     let fixture = Fixture::new(false);
     let _ = rustls::crypto::ring::default_provider().install_default();
     let config = ThriftHttpConfig::default();
-    let router = fixture
-        .distributor
-        .jaeger_http_router(&config)
-        .into_router();
+    let router = fixture.admitted(fixture.distributor.jaeger_http_router(&config));
     let served = Served::new(router, config.serve_options(None, None));
     let post = |path: &str, media_type: &'static str, body: &'static [u8]| {
         let url = format!("http://{}{path}", served.address);
@@ -171,7 +165,13 @@ async fn http_accepts_thrift_and_responds_with_a_status() {
 async fn datagrams_are_accepted_or_counted_by_reason() {
     let fixture = Fixture::new(false);
     let whole = |bytes: &'static [u8]| Datagram::Whole(Bytes::from_static(bytes));
-    let take = |encoding, datagram| fixture.distributor.jaeger_datagram(encoding, datagram);
+    let take = |encoding, datagram| {
+        fixture.distributor.jaeger_datagram(
+            fixture.admission.admit_datagram().unwrap(),
+            encoding,
+            datagram,
+        )
+    };
     take(ThriftEncoding::Compact, whole(COMPACT)).await;
     take(ThriftEncoding::Binary, whole(COMPACT)).await;
     take(ThriftEncoding::Compact, whole(b"")).await;
@@ -193,7 +193,11 @@ async fn datagrams_are_rejected_with_multitenancy() {
     let datagram = Datagram::Whole(Bytes::from_static(COMPACT));
     fixture
         .distributor
-        .jaeger_datagram(ThriftEncoding::Compact, datagram)
+        .jaeger_datagram(
+            fixture.admission.admit_datagram().unwrap(),
+            ThriftEncoding::Compact,
+            datagram,
+        )
         .await;
     assert!(fixture.recorder.pushes().is_empty());
     assert_eq!(
@@ -223,7 +227,11 @@ async fn spans_without_memory_for_their_conversion_are_rejected() {
     let datagram = Datagram::Whole(Bytes::from_static(COMPACT));
     fixture
         .distributor
-        .jaeger_datagram(ThriftEncoding::Compact, datagram)
+        .jaeger_datagram(
+            fixture.admission.admit_datagram().unwrap(),
+            ThriftEncoding::Compact,
+            datagram,
+        )
         .await;
     assert!(fixture.recorder.pushes().is_empty());
     assert_eq!(pushes(&fixture, "jaeger_thrift_compact", "overloaded"), 1);

@@ -25,7 +25,7 @@ impl Client {
         Self {
             http: reqwest::Client::new(),
             served: Served::new(
-                fixture.distributor.zipkin_router(&config).into_router(),
+                fixture.admitted(fixture.distributor.zipkin_router(&config)),
                 config.serve_options(None, None),
             ),
         }
