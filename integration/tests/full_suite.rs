@@ -6,3 +6,4 @@ mod cortex;
 mod decompression_bombs;
 mod many_tenants;
 mod outages;
+mod shared_collector;

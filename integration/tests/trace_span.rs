@@ -8,6 +8,8 @@
     reason = "a test fails by panicking; spans must arrive now by the clock of the process"
 )]
 
+mod by_attribute;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -181,7 +181,10 @@ fn run(args: Args) -> anyhow::Result<(String, ExitCode)> {
         Command::Tenant(args) => block_on(tenants::one(&args, &client()?)),
         Command::Tenants(args) => block_on(tenants::run(&args, &client()?)),
         Command::Trace(args) => block_on(trace::run(&args, &client()?)),
-        Command::TraceSpan(args) if args.live => block_on(trace_span::run_live(args, &client()?)),
+        Command::TraceSpan(args) if args.live => block_on(trace_span::run_live(
+            &args.for_tenant(target.tenant.as_deref())?,
+            &client()?,
+        )),
         Command::TraceSpan(args) => trace_span::run(&args.for_tenant(target.tenant.as_deref())?),
         Command::Usage(args) => block_on(usage::run(&args, target.tenant.is_some(), &client()?)),
     };

@@ -78,6 +78,18 @@ fn text(result: &MissingServiceResponse) -> String {
             printable(&result.similar.join(", "))
         );
     }
+    if let Some(source) = result.tenant_source.as_ref().filter(|_| result.spans == 0) {
+        let attributes = printable(&source.attributes.join(", or else "));
+        let others = match &source.fallback {
+            Some(tenant) => format!("go to {}", printable(tenant)),
+            None => "are discarded".to_owned(),
+        };
+        let _ = writeln!(
+            text,
+            "From a shared Collector, the resource attribute {attributes} must be {}. Spans without it {others}.",
+            result.tenant
+        );
+    }
     if result.unnamed_spans > 0 {
         let _ = writeln!(
             text,

@@ -26,6 +26,14 @@ kafka:
     config/distributor/receivers/kafka/traces: {topics: [tempo-traces], encoding: tempo}
     config/distributor/receivers/otlp/protocols/grpc/endpoint: "[::]:4317"
     NetworkPolicy-distributor/spec/policyTypes: [Ingress]
+namespaces:
+  example: namespaces
+  # With `config` among the values, spanmill checks the configuration, and there is no file of credentials here.
+  values: {config: {authentication: {file: ""}}}
+  has:
+    config/multitenancy_enabled: true
+    config/distributor/tenant: {from: attribute, attributes: [k8s.namespace.name], id: unassigned}
+    config/distributor/receivers/otlp/protocols/grpc/endpoint: "[::]:4317"
 kafka with an empty tls block:
   values: {kafka: {brokers: [kafka:9093], tls: {}}, config: {memory_limit: 1GiB}}
   has: {config/distributor/receivers/kafka/tls: {}}

@@ -32,6 +32,13 @@ pub(crate) fn is_not_found(error: &anyhow::Error) -> bool {
         .is_some_and(|rejected| rejected.status == StatusCode::NOT_FOUND)
 }
 
+/// Returns whether the server has responded with 403.
+pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
+    error
+        .downcast_ref::<Rejected>()
+        .is_some_and(|rejected| rejected.status == StatusCode::FORBIDDEN)
+}
+
 impl Rejected {
     /// Returns whether the router has responded. A handler would give a reason.
     fn is_unknown_path(&self) -> bool {

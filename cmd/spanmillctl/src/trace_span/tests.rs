@@ -43,7 +43,7 @@ fn args(directory: &Path, spans: &str) -> Args {
     };
     Args {
         file: write("spans.json", spans),
-        tenant: TenantId::parse("acme").unwrap(),
+        tenant: Some(TenantId::parse("acme").unwrap()),
         config_file: Some(write("config.yaml", CONFIG)),
         own_settings: None,
         live: false,
@@ -433,5 +433,75 @@ fn include_any_bypasses_include_but_not_exclude() {
             want.iter().filter(|counts| !**counts).count(),
             "{text}"
         );
+    }
+}
+
+/// Returns arguments without a tenant, for a configuration in which the service's name is the tenant.
+fn by_attribute_args(directory: &Path, spans: &str, source: &str) -> Args {
+    let args = Args {
+        tenant: None,
+        ..args(directory, spans)
+    };
+    let tenants = format!(
+        "multitenancy_enabled: true\ndistributor: {{tenant: {{from: attribute, {source}}}}}"
+    );
+    std::fs::write(args.config_file.as_ref().unwrap(), tenants + CONFIG).unwrap();
+    args
+}
+
+#[test]
+fn spans_of_two_tenants_are_explained_apart_unless_a_tenant_is_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut args = by_attribute_args(directory.path(), REQUEST, "attributes: [service.name]");
+    let text = run(&args).unwrap();
+    let (bank, shop) = text.split_once("== tenant shop\n").unwrap();
+    assert!(bank.starts_with("== tenant bank\n"), "{text}");
+    assert!(
+        bank.contains("service.name names the tenant bank"),
+        "{text}"
+    );
+    assert!(bank.contains(r#"{client="user", server="bank"}"#), "{text}");
+    assert!(!bank.contains("shop") && !shop.contains("bank"), "{text}");
+    assert_eq!(
+        shop.matches("service.name names the tenant shop").count(),
+        2
+    );
+
+    args.tenant = Some(TenantId::parse("shop").unwrap());
+    let text = run(&args).unwrap();
+    assert!(text.contains(r#"{client="shop", server="bank"}"#), "{text}");
+    let elsewhere = "--tenant names shop; without it, service.name names the tenant bank";
+    assert!(
+        text.contains(elsewhere) && text.matches("--tenant").count() == 1,
+        "{text}"
+    );
+}
+
+#[test]
+fn span_without_a_valid_attribute_goes_to_the_fallback_or_is_rejected() {
+    let directory = tempfile::tempdir().unwrap();
+    let spans = REQUEST.replace("bank", "a/b");
+    for (source, want) in [
+        (
+            "attributes: [team], id: unassigned",
+            serde_json::json!(["unassigned", null]),
+        ),
+        ("attributes: [team]", serde_json::json!([null, "no_tenant"])),
+        (
+            "attributes: [service.name], id: unassigned",
+            serde_json::json!([null, "invalid_tenant"]),
+        ),
+    ] {
+        let args = Args {
+            json: true,
+            ..by_attribute_args(directory.path(), &spans, source)
+        };
+        let json: serde_json::Value = serde_json::from_str(&run(&args).unwrap()).unwrap();
+        let mut spans = json["spans"].as_array().unwrap().iter();
+        let span = spans.find(|span| span["name"] == "take").unwrap();
+        let got = serde_json::json!([span["tenant"], span["refused"]["reason"]]);
+        assert_eq!(got, want, "{source}");
+        let is_explained = span["processors"] != serde_json::json!([]);
+        assert_eq!(is_explained, span["refused"].is_null(), "{source}");
     }
 }

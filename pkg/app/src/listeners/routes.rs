@@ -308,6 +308,7 @@ impl Routes<'_> {
             services: self.services.clone(),
             tenants: pages.tenants.clone(),
             overrides: pages.overrides.clone(),
+            tenant_source: http_api::missing_service::tenant_source(&self.config.distributor),
         };
         // `/ring` names the largest tenants only if viewers may see all tenants.
         let overrides = pages.tenants.as_ref().map(|_| pages.overrides.clone());
@@ -363,6 +364,7 @@ impl Routes<'_> {
             overrides: self.pages.overrides.clone(),
             ring: self.pages.ring.clone(),
             tenancy: self.tenancy,
+            tenant_source: http_api::missing_service::tenant_source(&self.config.distributor),
             has_authentication: self.authentication.is_some(),
             listeners: Arc::clone(&self.listeners),
             queries: self.queries.clone(),

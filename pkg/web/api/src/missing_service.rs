@@ -6,6 +6,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::receivers::TenantSource;
 use crate::tenants::{DiscardedSpans, EffectiveSetting, MissingNode};
 
 /// `/api/v1/missing-service?name=NAME`.
@@ -40,6 +41,9 @@ pub struct MissingServiceResponse {
     /// Spans of the whole tenant that were rejected on arrival, since the start of the process.
     /// Nothing is known about their services.
     pub rejected: Vec<DiscardedSpans>,
+    /// How spans from a client of several tenants get their tenant; none if only the header names it.
+    #[serde(default)]
+    pub tenant_source: Option<TenantSource>,
     /// Nodes of the cluster whose spans are not included.
     #[serde(default)]
     pub missing: Vec<MissingNode>,

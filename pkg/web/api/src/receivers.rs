@@ -17,6 +17,9 @@ pub struct ReceiversResponse {
     pub other_receivers: Vec<OtherReceiver>,
     /// The tenant that requests have to name in `X-Scope-OrgID`; none if they need no header.
     pub tenant: Option<String>,
+    /// How requests that name no tenant get theirs; none if they are rejected.
+    #[serde(default)]
+    pub tenant_source: Option<TenantSource>,
     /// Whether requests need credentials.
     pub needs_credentials: bool,
     /// The state of the tenant's first traces.
@@ -24,6 +27,15 @@ pub struct ReceiversResponse {
     /// Spans that were rejected because of their time.
     #[serde(default)]
     pub time_rejections: TimeRejections,
+}
+
+/// The resource attributes that name the tenant of spans from a client of several tenants.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TenantSource {
+    /// The names of the attributes. The first that a resource has counts.
+    pub attributes: Vec<String>,
+    /// The tenant of resources without any of them; none if their spans are discarded.
+    pub fallback: Option<String>,
 }
 
 /// A receiver of another protocol than OTLP.

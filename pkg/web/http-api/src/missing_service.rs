@@ -6,11 +6,13 @@ mod diagnosis;
 use std::sync::Arc;
 
 use api::missing_service::MissingServiceResponse;
+use api::receivers::TenantSource;
 use api::services::NodeKind;
 use api::tenants::DiscardedSpans;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, Uri};
 use axum::{Extension, Json, Router};
+use distributor::{DistributorConfig, TenantAttributes};
 use model::TenantId;
 use overrides::{Overrides, Processor};
 use serde::Deserialize;
@@ -34,6 +36,8 @@ pub struct MissingServices {
     pub tenants: Option<Tenants>,
     /// The settings of all tenants.
     pub overrides: Overrides,
+    /// The attributes that name tenants; `None` if only the header does.
+    pub tenant_source: Option<TenantSource>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, schemars::JsonSchema)]
@@ -84,6 +88,7 @@ impl MissingServices {
             missing,
         };
         let mut response = input.diagnose();
+        response.tenant_source.clone_from(&self.tenant_source);
         let config = self.overrides.for_tenant(tenant);
         for finding in &mut response.findings {
             let is_forbidden = Processor::ALL
@@ -109,6 +114,15 @@ impl MissingServices {
             .filter(|of| of.stage == "distributor" && of.spans > 0)
             .collect()
     }
+}
+
+/// Returns the attributes that name tenants; `None` if only the header does.
+pub fn tenant_source(config: &DistributorConfig) -> Option<TenantSource> {
+    let attributes = TenantAttributes::new(&config.tenant)?;
+    Some(TenantSource {
+        attributes: attributes.names().to_vec(),
+        fallback: attributes.fallback().map(TenantId::to_string),
+    })
 }
 
 /// Declares the routes below `/api/v1`.

@@ -92,6 +92,8 @@ pub struct Ui {
     pub ring: Option<Ring>,
     /// Finds the tenant of a request.
     pub tenancy: Tenancy,
+    /// The attributes that name the tenants of spans; `None` if only the header does.
+    pub tenant_source: Option<api::receivers::TenantSource>,
     /// Whether viewers sign in.
     pub has_authentication: bool,
     /// The listeners of this process.
@@ -309,6 +311,7 @@ async fn missing(
         services: ui.services,
         tenants: ui.tenants,
         overrides: ui.overrides,
+        tenant_source: ui.tenant_source,
     };
     let may_read_spans = viewer.frame.spans != SpanAccess::Denied;
     let response = missing

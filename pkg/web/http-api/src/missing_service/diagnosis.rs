@@ -51,6 +51,7 @@ impl DiagnosisInput {
             unnamed_spans: report.unnamed_spans,
             processors: report.processors,
             findings,
+            tenant_source: None,
             tenant: self.tenant,
             service: self.service,
             rejected: self.rejected,

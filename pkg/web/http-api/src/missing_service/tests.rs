@@ -227,6 +227,7 @@ async fn first_request_starts_the_recording_for_a_known_tenant() {
         multitenancy_enabled: true,
     };
     let missing = MissingServices {
+        tenant_source: None,
         services: Services {
             generator: Some(generator.clone()),
             cluster: None,

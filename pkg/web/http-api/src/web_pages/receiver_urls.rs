@@ -68,6 +68,7 @@ impl Ui {
                 .tenancy
                 .multitenancy_enabled
                 .then(|| tenant.to_string()),
+            tenant_source: self.tenant_source.clone(),
             needs_credentials: self.has_authentication,
             progress,
             time_rejections: response.time_rejections,

@@ -28,6 +28,7 @@ fn ui(multitenancy_enabled: bool) -> Ui {
         overrides: Overrides::fixed(TenantConfig::default()),
         ring: None,
         tenancy,
+        tenant_source: None,
         has_authentication: false,
         listeners: Arc::new([OpenListener {
             kind: crate::listener::ListenerKind::OtlpHttp,

@@ -1,6 +1,7 @@
 //! The steps to check if no spans of a service arrive.
 
 use api::missing_service::{InspectionProgress, MissingServiceResponse, Verdict};
+use api::receivers::TenantSource;
 use maud::{Markup, html};
 
 use super::link;
@@ -8,6 +9,7 @@ use crate::discards;
 use crate::elements::name;
 use crate::format::{counted, exact};
 use crate::frame::{Frame, Page};
+use crate::links::Link;
 
 /// Renders the steps, the most likely cause first.
 pub(super) fn steps(frame: &Frame, response: &MissingServiceResponse) -> Markup {
@@ -41,6 +43,7 @@ pub(super) fn steps(frame: &Frame, response: &MissingServiceResponse) -> Markup 
             @if frame.has_tenants {
                 li { strong { "Does it send to this tenant? " }
                     "The header " code { "X-Scope-OrgID" } " must be " code { (response.tenant) } ". "
+                    @if let Some(source) = &response.tenant_source { (by_attribute(frame, response, source)) }
                     a href="/choose-tenant" { "Look at another tenant" } }
             }
             li { strong { "Is it sampled? " }
@@ -58,5 +61,27 @@ pub(super) fn steps(frame: &Frame, response: &MissingServiceResponse) -> Markup 
                 }
             }
         }
+    }
+}
+
+/// Renders where a shared Collector's spans go. It states only the rule, because other tenants'
+/// services are not the viewer's to see.
+fn by_attribute(frame: &Frame, response: &MissingServiceResponse, source: &TenantSource) -> Markup {
+    html! {
+        "From a shared Collector, the resource attribute "
+        @for (at, attribute) in source.attributes.iter().enumerate() {
+            @if at > 0 { ", or else " }
+            code { (attribute) }
+        }
+        " names the tenant instead. Spans without it "
+        @match &source.fallback {
+            Some(tenant) if frame.sees_all_tenants && *tenant != response.tenant => {
+                @let there = Link::to(Page::Missing.path()).with("tenant", tenant);
+                "go to " a href=(there.with("name", &response.service)) { code { (tenant) } } ". "
+            },
+            Some(tenant) => { "go to " code { (tenant) } ". " },
+            None => "are discarded. ",
+        }
+        "The Collector logs discarded spans as a partial success. "
     }
 }

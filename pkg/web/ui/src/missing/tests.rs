@@ -120,6 +120,33 @@ fn silence_leads_to_checks_that_fit() {
 }
 
 #[test]
+fn steps_name_the_attributes_and_link_to_the_fallback_only_for_operators() {
+    for (fallback, sees_all_tenants, wanted, has_link) in [
+        (Some("unassigned"), true, "go to unassigned.", true),
+        (Some("unassigned"), false, "go to unassigned.", false),
+        (None, true, "are discarded.", false),
+    ] {
+        let mut response = sample_response(Verdict::NotArrived);
+        response.tenant_source = Some(api::receivers::TenantSource {
+            attributes: vec!["team".to_owned(), "k8s.namespace.name".to_owned()],
+            fallback: fallback.map(str::to_owned),
+        });
+        let frame = Frame {
+            has_tenants: true,
+            sees_all_tenants,
+            ..Frame::default()
+        };
+        let page = page(&frame, &response);
+        let text = text(&page);
+        for wanted in ["attribute team, or else k8s.namespace.name names", wanted] {
+            assert!(text.contains(wanted), "{wanted}: {text}");
+        }
+        let link = "/missing?tenant=unassigned&amp;name=%3Cscript%3Ebank";
+        assert_eq!(page.contains(link), has_link, "{page}");
+    }
+}
+
+#[test]
 fn services_without_calls_are_offered_first() {
     let service = |name: &str, unconnected| ServiceSummary {
         name: name.to_owned(),
