@@ -16,11 +16,12 @@ const SEEDS: u64 = 40;
 /// The last one gets the resources without a namespace.
 const TENANTS: [&str; 5] = ["a", "b", "c", "d", "unassigned"];
 
+/// With `count_unpaired_calls`, a server span can wait ten minutes for its client in another tenant.
 const SETTINGS: &str = "{distributor: {tenant: {id: unassigned}, usage: {cost_attribution: {enabled: true}}}, \
     overrides: {operator_api: {enabled: true, usage_interval: 1s}, \
     defaults: {ingestion: {burst_size_bytes: 100000000}, \
     metrics_generator: {processors: [span-metrics, service-graphs], \
-    processor: {service_graphs: {wait: 1s}, \
+    processor: {service_graphs: {wait: 1s, count_unpaired_calls: false}, \
     span_metrics: {dimensions: [k8s.namespace.name], enable_target_info: true}}}}}}";
 
 /// Returns the resources of a request with their tenants: calls within and between tenants, some with faults.
@@ -107,7 +108,8 @@ async fn forall_requests() -> anyhow::Result<()> {
             let request = request_of(Some(tenant));
             let resources = request.resource_spans.iter();
             let spans = Vec::from_iter(resources.flat_map(|it| &it.scope_spans[0].spans));
-            *accepted += spans.iter().filter(|it| !it.span_id.is_empty()).count() as u64;
+            let is_usable = |it: &&&Span| !it.span_id.is_empty() && it.end_time_unix_nano > 2;
+            *accepted += spans.iter().filter(is_usable).count() as u64;
             if !spans.is_empty() {
                 let response = post(&separate.otlp_http(), &request, Some(tenant)).await?;
                 rejected += partial(response.accepted()?).0;

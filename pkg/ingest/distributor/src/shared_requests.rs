@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use model::{Push, PushOutcome, TenantId};
-use otlp::validate;
+use otlp::{Request, validate};
 use parking_lot::Mutex;
 use server::authentication::AccessError;
 use server::{BodyError, RequestMemory, SharedClient, leave_connection_task};
@@ -45,6 +45,9 @@ const WINDOW_INTERVAL: Duration = Duration::from_millis(100);
 /// The largest number of parts of a request that are in flight.
 const MAX_WINDOW: usize = 2_048;
 
+/// The memory in bytes that the split of a request needs for each resource, if each has another tenant.
+const SPLIT_BYTES_PER_RESOURCE: usize = 256;
+
 /// The least time between two log lines with the same reason.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -68,7 +71,7 @@ pub(crate) struct SharedRequest {
     pub(crate) client: SharedClient,
     pub(crate) request: Bytes,
     pub(crate) skip_metrics: bool,
-    pub(crate) _memory: RequestMemory,
+    pub(crate) memory: RequestMemory,
 }
 
 /// An admitted part, as a request of its tenant.
@@ -122,7 +125,7 @@ impl Distributor {
     ///
     /// # Errors
     ///
-    /// [`ReceiveError::Malformed`], or [`ReceiveError::Part`] if the client has to retry.
+    /// [`ReceiveError::Malformed`], or [`ReceiveError::Body`] or [`ReceiveError::Part`] if the client has to retry.
     pub(crate) async fn push_shared(
         &self,
         shared: &SharedRequests,
@@ -151,6 +154,10 @@ impl Distributor {
         attempt: &mut Attempt<'_>,
     ) -> Result<Vec<TenantPart>, ReceiveError> {
         let malformed = |source| ReceiveError::Malformed { source };
+        let resources = Request::new(&request.request).resource_spans();
+        let split_bytes = resources.map_while(Result::ok).count() * SPLIT_BYTES_PER_RESOURCE;
+        let grown = request.memory.grow_to(request.request.len() + split_bytes);
+        grown.map_err(BodyError::from)?;
         let parts = shared.attributes.split(&request.request);
         let parts = parts.map_err(malformed)?;
         let spans: Vec<_> = parts.iter().map(Part::count_spans).collect();

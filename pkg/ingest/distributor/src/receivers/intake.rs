@@ -159,7 +159,7 @@ impl Distributor {
                     client,
                     request,
                     skip_metrics,
-                    _memory: memory,
+                    memory,
                 };
                 // Boxed, so that the future of every other request stays small.
                 Box::pin(self.push_shared(shared, request)).await?

@@ -91,7 +91,7 @@ impl Setup {
             client,
             request: request.clone(),
             skip_metrics: false,
-            _memory: memory,
+            memory,
         };
         self.distributor.push_shared(&self.shared, request).await
     }
@@ -166,6 +166,17 @@ async fn request_above_the_memory_budget_advances_with_each_retry() {
     assert!(setup.push(&request).await.is_err());
     setup.push(&request).await.unwrap();
     assert_eq!(setup.applied(), ["a", "b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn split_of_many_short_resources_needs_memory() {
+    let setup = Setup::new(&by_attribute(), MemoryBudget::new(100_000));
+    let other = setup.budget.reserve(&TenantId::single(), 1).unwrap();
+    let request = Bytes::from([0x0a, 0].repeat(1_000));
+    let error = setup.push(&request).await.unwrap_err();
+    assert_eq!(error.discard_reason(), DiscardReason::Overloaded);
+    drop(other);
+    setup.push(&request).await.unwrap();
 }
 
 /// The only thread is busy from the first request to the last.
