@@ -233,6 +233,22 @@ tests:
           - {labels: '{alertname="SpanmillOverridesStoreFailing"}', value: 1}
           - {labels: '{alertname="SpanmillBlockStorageFailing"}', value: 1}
 
+  - name: spans that no tenant gets alert, unless an operator has stopped their tenant
+    interval: 1m
+    input_series:
+      - {series: 'spanmill_distributor_receiver_spans_total{job="spanmill", result="accepted"}', values: 0+930x30}
+      - {series: 'spanmill_distributor_receiver_spans_total{job="spanmill", result="refused"}', values: 0+70x30}
+      - {series: 'spanmill_distributor_spans_not_admitted_total{job="spanmill", reason="no_tenant"}', values: 0+20x30}
+      - {series: 'spanmill_distributor_spans_not_admitted_total{job="spanmill", reason="invalid_tenant"}', values: 0+5x30}
+      - {series: 'spanmill_distributor_spans_not_admitted_total{job="spanmill", reason="suspended_tenant"}', values: 0+45x30}
+    alert_rule_test:
+      - alertname: SpanmillSpansRefused
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: spanmill, reason: no_tenant}
+            exp_annotations:
+              summary: "2% of all spans are rejected: no_tenant."
+
   - name: losses alert for an hour, also those before the first scrape
     interval: 1m
     input_series:

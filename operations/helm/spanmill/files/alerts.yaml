@@ -68,10 +68,15 @@ groups:
             / on (job, tenant) group_left ()
           sum by (job, tenant) (rate(spanmill_distributor_spans_received_total[5m]))
             > 0.01
+          or
+          sum by (job, reason) (rate(spanmill_distributor_spans_not_admitted_total{reason!~"suspended_tenant|deleted_tenant"}[5m]))
+            / on (job) group_left ()
+          sum by (job) (rate(spanmill_distributor_receiver_spans_total[5m]))
+            > 0.01
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of tenant {{ $labels.tenant }}'s spans are rejected: {{ $labels.reason }}."
+          summary: "{{ $value | humanizePercentage }} of {{ if $labels.tenant }}tenant {{ $labels.tenant }}'s{{ else }}all{{ end }} spans are rejected: {{ $labels.reason }}."
 
       - alert: SpanmillSeriesLimited
         expr: sum by (job, tenant) (increase(spanmill_generator_registry_spans_overflowed_total[5m])) > 0
