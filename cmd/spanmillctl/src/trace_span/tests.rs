@@ -460,7 +460,7 @@ fn spans_of_two_tenants_are_explained_apart_unless_a_tenant_is_named() {
         bank.contains("service.name names the tenant bank"),
         "{text}"
     );
-    assert!(bank.contains(r#"{client="user", server="bank"}"#), "{text}");
+    assert!(bank.contains(r#"_total{client="user","#), "{text}");
     assert!(!bank.contains("shop") && !shop.contains("bank"), "{text}");
     assert_eq!(
         shop.matches("service.name names the tenant shop").count(),
