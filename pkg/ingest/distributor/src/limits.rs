@@ -13,7 +13,8 @@ use overrides::{IngestionConfig, Overrides, RateStrategy, TenantConfig};
 use parking_lot::{Mutex, RwLock};
 use server::MemoryBudget;
 
-use self::leaky_bucket::{BucketFull, LeakyBucket};
+use self::leaky_bucket::BucketFull;
+pub(crate) use self::leaky_bucket::LeakyBucket;
 use crate::config::DistributorConfig;
 
 /// The largest number of tenants with their own bucket.
@@ -130,6 +131,11 @@ impl Limits {
         self.0.overrides.for_tenant(tenant)
     }
 
+    /// Returns whether the forwarders of a tenant are known.
+    pub(crate) fn are_destinations_known(&self, tenant: &TenantId) -> bool {
+        self.0.overrides.are_destinations_known(tenant)
+    }
+
     /// Returns the memory that requests in flight share.
     pub(crate) fn budget(&self) -> &MemoryBudget {
         &self.0.budget
@@ -142,6 +148,11 @@ impl Limits {
             limit => limit,
         };
         usize::try_from(max).unwrap_or(usize::MAX)
+    }
+
+    /// Takes an admitted push of `bytes` bytes out of the tenant's rate again.
+    pub(crate) fn refund(&self, tenant: &TenantId, bytes: u64) {
+        self.0.bucket(tenant, Instant::now()).lock().remove(bytes);
     }
 
     /// Counts a push of `bytes` bytes towards the tenant's rate.
