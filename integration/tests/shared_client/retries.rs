@@ -107,26 +107,6 @@ async fn invalid_settings_of_one_tenant_cause_no_retry() -> anyhow::Result<()> {
     spanmill.check_scraped(&[("a", 1)]).await
 }
 
-/// The plan of all tenants has a secret, so its destinations are not saved.
-#[tokio::test]
-async fn invalid_settings_of_all_tenants_cause_a_retry() -> anyhow::Result<()> {
-    let directory = tempfile::tempdir()?;
-    let port = spanmill_integration::ports::Port::reserve()?;
-    let unused = port.address().to_string();
-    let config = settings(directory.path(), &unused, &unused)?;
-    let file = directory.path().join("runtime.yaml");
-    let plans = "plans: {pro: {metrics_generator: {remote_write_headers: {X-Key: secret}}}}";
-    let tenants = "overrides: {'*': {plan: pro}}";
-    std::fs::write(&file, format!("{plans}\n{tenants}"))?;
-    let spanmill = builder().config(&config).start().await?;
-    let stopped = spanmill.stop_for_now().await?;
-    std::fs::write(&file, tenants)?;
-    let spanmill = stopped.start().await?;
-    let response = post(&spanmill.otlp_http(), &mixed(&[("a", 1)]), None).await?;
-    assert_eq!(response.status, 503);
-    Ok(())
-}
-
 #[test]
 fn at_another_distributor() -> anyhow::Result<()> {
     Network::run(async |mut network| {

@@ -130,8 +130,7 @@ impl<'a> Attempt<'a> {
         };
         let cause = Cause::of(&error);
         distributor.record_rejection(self.receiver, Some(&part.tenant), &cause);
-        // The client's id has no settings of its own.
-        if error.is_final_for_part(|| distributor.limits.are_destinations_known(&self.client)) {
+        if error.is_final_for_part() {
             self.settle(part.index);
             let applied = match error {
                 ReceiveError::Push(PushError::Incomplete { applied_spans, .. }) => applied_spans,
