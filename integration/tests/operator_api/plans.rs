@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use spanmill_integration::{Network, Node};
+use spanmill_integration::seaweedfs::{SeaweedFs, Signatures, client_settings};
+use spanmill_integration::{ClusterConfig, Network, Node, Target, needs};
 
 use super::rollouts::{create, fails, limits_are, start, stored, under_load};
 use super::usage::{config, control, shows, spans};
@@ -25,7 +26,14 @@ async fn example_of_the_manual_moves_tenants_to_a_new_plan_and_pins_no_value() -
         let line = line.split(" #").next().unwrap().trim();
         line.strip_prefix("spanmillctl ").unwrap().to_owned()
     };
+    let settings = tempfile::NamedTempFile::new()?;
+    fs::write(&settings, "metrics_generator: {max_active_series: 400}")?;
     let creation = command(lines.next().unwrap());
+    let creation = format!(
+        "{} {}",
+        creation.strip_suffix(" free-2.yaml").unwrap(),
+        settings.path().display()
+    );
     let change = lines.next().unwrap().split('"').nth(1).unwrap();
     let change = format!("{change} --watch 1s");
     let [preview, tenth, rest, undo] =
@@ -50,6 +58,23 @@ async fn example_of_the_manual_moves_tenants_to_a_new_plan_and_pins_no_value() -
         limits_are(&url, |index| if index == 1 { 9000 } else { 500 }).await
     };
     under_load(&spanmill, 12, Box::pin(steps)).await
+}
+
+#[tokio::test]
+async fn runtime_file_of_the_manual_gives_new_tenants_a_plan_from_the_api() -> anyhow::Result<()> {
+    let page = include_str!("../../../docs/operators/change-many-tenants.md");
+    let text = page.split('`').find(|it| it.contains(r#""*""#)).unwrap();
+    let (file, mut config) = (tempfile::NamedTempFile::new()?, config());
+    fs::write(&file, text)?;
+    config["overrides"]["per_tenant_override_config"] = json!(file.path());
+    let spanmill = Spanmill::builder()
+        .config(&config.to_string())
+        .start()
+        .await?;
+    let url = spanmill.admin("");
+    control(&url, &format!("plans create free-2 {LIMIT}=400")).await?;
+    control(&url, "tenant create t0").await?;
+    limits_are(&url, |_| 400).await
 }
 
 #[tokio::test]
@@ -224,5 +249,75 @@ fn change_of_a_plan_limits_its_tenant_on_another_node_also_after_a_start_without
         })
         .await?;
         gets(&nodes[2], true).await
+    })
+}
+
+/// The key of a plan has a colon, which a client or a server may escape in the name of an object.
+#[test]
+fn plan_is_created_changed_listed_exported_and_deleted_in_s3() -> anyhow::Result<()> {
+    for program in ["curl", "weed"] {
+        needs::program(program)?;
+    }
+    Network::run(async |mut network| {
+        let s3 = SeaweedFs::start(network.own_address(), Signatures::Required)?;
+        s3.create_bucket("tenants").await?;
+        let (mut config, directory) = (config(), tempfile::tempdir()?);
+        let separate = Spanmill::builder()
+            .config(&config.to_string())
+            .start()
+            .await?;
+        config["node_authentication"] = json!({"token": "token-of-the-cluster"});
+        config["overrides"]["user_configurable_overrides"]["client"] =
+            client_settings(s3.address(), "tenants");
+        let [first, second] = network.add_hosts(["n1", "n2"])?;
+        let cluster = ClusterConfig::seeded_by(&[&first]).with(&config.to_string())?;
+        let mut first = Node::start(first, Target::All, &cluster).await?;
+        let listed = async |node: &Node| json_of(client().get(node.admin("/api/v1/plans"))).await;
+        let want = json!([{"plan": "Pro_1.x", "in_file": false, "in_api": true, "tenants": 1, "is_default": false}]);
+        control(
+            &first.admin(""),
+            &format!("plans create Pro_1.x {LIMIT}=41"),
+        )
+        .await?;
+        control(&first.admin(""), "tenant create acme --plan Pro_1.x").await?;
+
+        // After a restart, neither gossip nor a local copy tells the new node of the plan.
+        first.restart().await?;
+        let mut second = Node::start(second, Target::All, &cluster).await?;
+        assert_eq!(listed(&second).await?["plans"], want);
+        in_force(&second.admin(SETTINGS), "max_active_series", "41").await?;
+        control(&second.admin(""), &format!("plans set Pro_1.x {LIMIT}=42")).await?;
+        in_force(&first.admin(SETTINGS), "max_active_series", "42").await?;
+        second.restart().await?;
+        let url = second.admin("");
+        // The change of a plan lists the store, and must find the plan there.
+        fails(&url, "plans delete Pro_1.x", "in use by acme").await;
+        assert_eq!(listed(&second).await?["plans"], want);
+
+        let file = directory.path().join("backup").display().to_string();
+        let export = format!("backup export {file}");
+        let exported = eventually("the export", || control(&url, &export)).await?;
+        assert!(exported.contains("1 plans, 1 tenants"), "{exported}");
+        control(&separate.admin(""), &format!("backup import {file} --yes")).await?;
+        in_force(&separate.admin(SETTINGS), "max_active_series", "42").await?;
+
+        control(&url, "overrides unset --tenant acme plan").await?;
+        control(&first.admin(""), "plans delete Pro_1.x").await?;
+        eventually("the deletion on the other node", || async {
+            let plans = listed(&second).await?;
+            ensure!(
+                plans["plans"] == json!([]) && plans["former"] == json!(["Pro_1.x"]),
+                "{plans}"
+            );
+            Ok(())
+        })
+        .await?;
+        fails(
+            &url,
+            "overrides set --tenant acme --plan Pro_1.x",
+            "was deleted",
+        )
+        .await;
+        Ok(())
     })
 }

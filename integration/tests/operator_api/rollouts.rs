@@ -84,7 +84,9 @@ pub(super) async fn stored(url: &str, tenant: &str) -> anyhow::Result<Value> {
 /// Waits until each tenant has the limit on series for its number.
 pub(super) async fn limits_are(url: &str, want: fn(usize) -> u64) -> anyhow::Result<()> {
     eventually("the limits to be in force", || async {
-        for status in statuses(url).await? {
+        let statuses = statuses(url).await?;
+        ensure!(!statuses.is_empty(), "no tenant is listed");
+        for status in statuses {
             let index = status["tenant"]
                 .as_str()
                 .unwrap()

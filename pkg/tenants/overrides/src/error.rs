@@ -93,6 +93,16 @@ pub enum UserOverridesError {
     /// A change would remove a plan that these tenants have.
     #[error("this would remove a plan that is in use by {0}; give them another plan first")]
     PlanInUse(String),
+    /// A plan is removed, but the check for tenants that got it meanwhile has failed.
+    #[error(
+        "the plan is deleted, but a tenant may have got it meanwhile; if the attention list names one, restore the plan with \"spanmillctl plans rollback\". The cause: {0}"
+    )]
+    UncheckedRemoval(String),
+    /// These nodes do not know stored plans.
+    #[error(
+        "plans from the API can be neither changed nor given to tenants while nodes run 0.3.0 or earlier, because those would ignore them: {0}. Upgrade these nodes, or forget them if they are gone for good"
+    )]
+    NodesWithoutPlans(String),
     /// No valid token has the id. The message lacks it, because it may be the secret by mistake.
     #[error("this tenant has no valid token with this id")]
     UnknownToken,
@@ -130,7 +140,9 @@ impl UserOverridesError {
             | Self::NothingToUndo
             | Self::UnknownToken
             | Self::UnknownPlan(_) => StatusCode::NOT_FOUND,
-            Self::Broken(_) | Self::DamagedRecord(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Broken(_) | Self::DamagedRecord(_) | Self::UncheckedRemoval(_) => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
             Self::Forbidden(_) => StatusCode::FORBIDDEN,
             Self::TooManyNewTokens(_) => StatusCode::TOO_MANY_REQUESTS,
             Self::VersionRequired => StatusCode::PRECONDITION_REQUIRED,
@@ -140,6 +152,7 @@ impl UserOverridesError {
             | Self::TenantExists
             | Self::PlanExists
             | Self::PlanInUse(_)
+            | Self::NodesWithoutPlans(_)
             | Self::LaterRecord => StatusCode::CONFLICT,
             Self::Contended { .. }
             | Self::Busy

@@ -134,7 +134,7 @@ impl LayerStack {
         let in_file = self.plans.get(name);
         let stored = self.stored_plans.get(name).filter(|it| match it.kind {
             StoredPlanKind::Addition => in_file.is_some(),
-            StoredPlanKind::Created => true,
+            StoredPlanKind::Created | StoredPlanKind::Unknown => true,
             StoredPlanKind::Deleted => in_file.is_none(),
         });
         [in_file, stored.and_then(|it| it.settings.layer.as_ref())]

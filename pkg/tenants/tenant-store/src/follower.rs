@@ -385,6 +385,17 @@ impl<L: StoredLayer> Follower<L> {
         }
     }
 
+    /// Applies the stored document of a tenant, unless it is in force.
+    pub(crate) async fn catch_up(self: &Arc<Self>, tenant: TenantId) -> Result<(), StoreError> {
+        let (sequence, response) = (self.next_sequence(), self.get(&tenant).await);
+        if !matches!(&response, Ok(stored) if stored.as_ref().map(|it| it.version.clone()) == self.version(&tenant))
+        {
+            let update = self.update_of(tenant, None, sequence, response).await?;
+            self.apply(vec![update]).await;
+        }
+        Ok(())
+    }
+
     /// Fails if the store is not mounted. The last document may have been removed on purpose, but not the records too.
     async fn reject_store_without_records(&self) -> Result<(), StoreError> {
         if self.tenants() > 0

@@ -57,6 +57,8 @@ pub struct OperatorOverrides {
     tasks: TaskGroup,
     write_locks: Arc<WriteLocks>,
     last_use: Arc<LastUseStore>,
+    /// The nodes that the changes through this clone have to respect.
+    nodes_without_plans: Vec<String>,
 }
 
 /// A request of the operator.
@@ -105,6 +107,7 @@ impl OperatorOverrides {
             max_tenants: config.api.max_tenants,
             tasks: dependencies.tasks.clone(),
             write_locks: Arc::default(),
+            nodes_without_plans: Vec::new(),
         }
     }
 
@@ -143,7 +146,7 @@ impl OperatorOverrides {
         change: &OperatorChange,
         if_match: Option<&IfMatch>,
     ) -> Result<DryRun, UserOverridesError> {
-        Box::pin(self.catch_up(tenant, change.selected_plan())).await?;
+        Box::pin(self.catch_up_with_tenants(tenant)).await?;
         let loaded = self.load(tenant, change, if_match).await?;
         let proposal = self.propose(tenant, &loaded, change, if_match)?;
         let (layer, mut response) = (
@@ -194,7 +197,7 @@ impl OperatorOverrides {
         let _write_lock = self.write_locks.lock(tenant).await?;
         // In the wrong store, the change may seem to need no write.
         self.follower().store.check_shared()?;
-        Box::pin(self.catch_up(tenant, change.selected_plan())).await?;
+        Box::pin(self.catch_up_with_tenants(tenant)).await?;
         // All attempts share the id, so that a later one recognizes the write of an earlier one.
         let id = change.entry_id(rand::random())?;
         let mut attempted = ChangeResponse::default();
@@ -239,8 +242,10 @@ impl OperatorOverrides {
             };
             let line = AuditLine::of_overrides(tenant, &author, &attempted, attempted.version);
             let committed = self.commit(tenant, loaded).await;
-            if matches!(committed, Err(UserOverridesError::PlanInUse(_)))
-                || *committed.as_ref().unwrap_or(&false)
+            if matches!(
+                committed,
+                Err(UserOverridesError::PlanInUse(_) | UserOverridesError::UncheckedRemoval(_))
+            ) || *committed.as_ref().unwrap_or(&false)
             {
                 line.settle(true);
                 return committed.map(|_| attempted);
@@ -273,13 +278,14 @@ impl OperatorOverrides {
         })
     }
 
+    /// Reads the record for a change, and applies the latest versions of the plans that it is checked with.
     async fn load(
         &self,
         tenant: &TenantId,
         change: &OperatorChange,
         if_match: Option<&IfMatch>,
     ) -> Result<Loaded, UserOverridesError> {
-        match self.records.load(tenant).await {
+        let loaded = match self.records.load(tenant).await {
             Err(StoreError::Record(_)) if change.is_forced(if_match) => {
                 let mut empty = self.records.load_empty(tenant).await?;
                 if empty
@@ -292,10 +298,14 @@ impl OperatorOverrides {
                 // A change of settings must neither resume a tenant nor end its tokens.
                 empty.record.account = self.follower().layer.accounts.get(tenant);
                 empty.record.mark_history_lost(self.records.now_ms());
-                Ok(empty)
+                empty
             }
-            loaded => Ok(loaded?),
+            loaded => loaded?,
+        };
+        if let Some(plans) = plans::involved(&loaded.record, change) {
+            Box::pin(self.catch_up_with_plans(tenant, plans)).await?;
         }
+        Ok(loaded)
     }
 
     fn check_tenant_limit(&self, loaded: &Loaded) -> Result<(), UserOverridesError> {
@@ -335,6 +345,8 @@ impl OperatorOverrides {
         }
         if tenant.plan_name().is_some() {
             self.complete_plan_proposal(tenant, &loaded.record, change, &mut proposal)?;
+        } else {
+            self.check_selection(&loaded.record.settings, &proposal.entry.settings)?;
         }
         Ok(proposal)
     }
@@ -434,14 +446,6 @@ impl OperatorChange {
         name.map(change_name)
             .transpose()
             .map_err(|rule| invalid("name", rule))
-    }
-
-    /// Returns the plan that the request names for a tenant.
-    fn selected_plan(&self) -> Option<&str> {
-        match self {
-            Self::Patch(request) | Self::Replace(request) => request.settings.get("plan")?.as_str(),
-            _ => None,
-        }
     }
 
     fn entry_id(&self, random: u64) -> Result<String, UserOverridesError> {

@@ -279,7 +279,7 @@ impl Record {
         Ok(history)
     }
 
-    fn entries(&self, layer: ChangedLayer) -> impl DoubleEndedIterator<Item = &Entry> {
+    pub(crate) fn entries(&self, layer: ChangedLayer) -> impl DoubleEndedIterator<Item = &Entry> {
         self.history.iter().filter(move |entry| entry.is_in(layer))
     }
 

@@ -222,9 +222,8 @@ async fn import_tenant(
     is_dry_run: bool,
     origin: &RequestOrigin,
 ) -> Result<ImportResponse, Rejection> {
-    api.check_upgraded(tenant)?;
     let known = deletion.tombstone(tenant).await.map_err(unavailable)?;
-    let (layer, id) = (api.layer.clone(), tenant.clone());
+    let (layer, id) = (api.layer_for_change(), tenant.clone());
     let work = Box::pin(async move { layer.plan_import(&id, &part, known).await });
     let mut plan = api.scheduler.run(OPERATORS, CHANGE, work).await??;
     // Anyone can write a part with the hash of a token of their choice.

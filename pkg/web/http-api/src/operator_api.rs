@@ -108,8 +108,7 @@ impl OperatorApi {
     ) -> Result<DryRun, Rejection> {
         // A preview must reject a comment that the change itself would reject.
         Attribution::new(None, change.comment())?;
-        self.check_upgraded(tenant)?;
-        let (layer, id) = (self.layer.clone(), tenant.clone());
+        let (layer, id) = (self.layer_for_change(), tenant.clone());
         let work = async move { layer.dry_run(&id, &change, if_match.as_ref()).await };
         let mut dry_run = self.scheduler.run(OPERATORS, CHANGE, work).await??;
         let warning = self.tenants.change_warning(tenant).await;
@@ -141,8 +140,7 @@ impl OperatorApi {
         origin: &RequestOrigin,
     ) -> Result<ChangeResponse, Rejection> {
         let author = origin.attribution(change.comment())?;
-        self.check_upgraded(tenant)?;
-        let (layer, id) = (self.layer.clone(), tenant.clone());
+        let (layer, id) = (self.layer_for_change(), tenant.clone());
         let work =
             Box::pin(async move { layer.change(&id, &change, if_match.as_ref(), author).await });
         // The change itself makes the tenant known.
@@ -209,7 +207,10 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
                 API_OFF,
                 OTHER_VERSION,
                 TOO_LARGE,
-                (409, "Another change has this name."),
+                (
+                    409,
+                    "Another change has this name, or a node would ignore the new plan.",
+                ),
                 STORE_FULL,
             ]),
             change,
@@ -229,7 +230,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
                 TOO_LARGE,
                 (
                     409,
-                    "A later version has written the record, or another change has this name.",
+                    "A later version has written the record, another change has this name, or a node would ignore the new plan.",
                 ),
                 (428, "`If-Match` is missing."),
                 STORE_FULL,
@@ -257,6 +258,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
             .body::<RollbackRequest>("POST")
             .errors(&[
                 (404, "The version is not in the history, or the API is off."),
+                (409, "A node would ignore the new plan."),
                 OTHER_VERSION,
                 STORE_FULL,
             ]),
@@ -271,7 +273,7 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
             )
             .query::<ChangeQuery>()
             .body::<UndoRequest>("POST")
-            .errors(&[API_OFF, OTHER_VERSION]),
+            .errors(&[(409, "A node would ignore the new plan."), API_OFF, OTHER_VERSION]),
             change,
         )
 }

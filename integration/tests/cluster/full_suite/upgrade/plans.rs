@@ -88,6 +88,12 @@ fn node_of_c51a6e06_stops_writes_of_plans_and_ignores_stored_ones() -> anyhow::R
             "{tenants}"
         );
         is_refused(&new, "plans set pro metrics_generator.max_active_series=1").await?;
+        is_refused(&new, "overrides set --tenant globex --plan pro").await?;
+        let creation = format!(
+            "{:?}",
+            control(&new, "tenant create globex --plan pro").await
+        );
+        ensure!(creation.contains("ignore them: g2."), "{creation}");
         // An undo for all tenants also looks at the plans.
         control(
             &new,

@@ -138,10 +138,13 @@ impl Overrides {
                 operator.problems = Problem::new("", reason).into();
             };
             if let Some(plan) = tenant.plan_name() {
-                let plans = Arc::make_mut(&mut snapshot.layers.stored_plans);
-                return reject(
-                    &mut Arc::make_mut(plans.entry(plan.to_owned()).or_default()).settings,
-                );
+                let before = snapshot.clone();
+                let stored =
+                    Arc::make_mut(&mut snapshot.layers.stored_plans).entry(plan.to_owned());
+                let stored =
+                    stored.or_insert_with(|| Arc::new(StoredPlan::unknown(&self.0.rules.load())));
+                reject(&mut Arc::make_mut(stored).settings);
+                return snapshot.refresh_plans(&before);
             }
             let stored = &mut snapshot.layers.by_operator;
             let mut operator = Arc::unwrap_or_clone(stored.remove(tenant).unwrap_or_default());

@@ -54,6 +54,18 @@ impl Overrides {
         snapshot.rejections.knows_plan(&snapshot.layers.plans, plan)
     }
 
+    /// Returns whether a plan has settings from the API.
+    pub fn store_has_plan(&self, plan: &str) -> bool {
+        let snapshot = self.0.snapshot.load();
+        let parts = snapshot.layers.of_plan(plan);
+        parts.iter().any(|it| it.0 == LayerName::StoredPlan)
+    }
+
+    /// Returns the plan that a tenant has unless the API selects one.
+    pub fn plan_in_file(&self, tenant: &TenantId) -> Option<String> {
+        selected(&self.0.snapshot.load(), tenant, None).map(str::to_owned)
+    }
+
     /// Returns the settings that a tenant would have if a plan had another stored document.
     pub fn with_plan_document(
         &self,

@@ -22,6 +22,8 @@ pub(crate) enum StoredPlanKind {
     Created,
     /// With the empty name, it has the last settings of a deleted plan, for a tenant that got it during the deletion.
     Deleted,
+    /// The record cannot be read, and this process has seen no earlier one.
+    Unknown,
 }
 
 impl StoredPlan {
@@ -33,6 +35,16 @@ impl StoredPlan {
             std::sync::Arc::make_mut(layer).is_shared = true;
         }
         Self { kind, settings }
+    }
+
+    /// Returns a plan without settings, which holds back the samples of its tenants.
+    pub(crate) fn unknown(rules: &OperatorRules) -> Self {
+        let mut plan = Self::load(rules, serde_json::json!({}), None);
+        (plan.kind, plan.settings.is_partial) = (StoredPlanKind::Unknown, true);
+        if let Some(layer) = &mut plan.settings.layer {
+            std::sync::Arc::make_mut(layer).lacks_destinations = true;
+        }
+        plan
     }
 
     /// Separates the key `plan` from the settings.
@@ -50,7 +62,7 @@ impl StoredPlan {
     pub(crate) fn document(&self, name: &str) -> Value {
         let mut document = self.settings.document.clone();
         let name = match self.kind {
-            StoredPlanKind::Addition => None,
+            StoredPlanKind::Addition | StoredPlanKind::Unknown => None,
             StoredPlanKind::Created => Some(name),
             StoredPlanKind::Deleted => Some(""),
         };

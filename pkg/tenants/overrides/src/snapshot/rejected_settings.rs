@@ -26,6 +26,11 @@ impl Snapshot {
             _ if name.is_empty() || self.rejections.knows_plan(&self.layers.plans, name) => {
                 return self.rejections.plan_problem(&self.layers.plans, name);
             }
+            Some(StoredPlanKind::Unknown) => {
+                format!(
+                    "the record of the plan {name:?} cannot be read; repair it, or select another"
+                )
+            }
             Some(StoredPlanKind::Deleted) => format!(
                 r#"the plan {name:?} was deleted; restore it with "spanmillctl plans rollback", or select another"#
             ),

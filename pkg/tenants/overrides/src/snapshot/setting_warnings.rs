@@ -291,16 +291,29 @@ impl<'a> Subject<'a> {
         found
     }
 
-    /// Returns a warning for each value of the operator that gives the tenant less than its plan.
+    /// Returns a warning for each value for one tenant that gives the tenant less than its plan.
     fn below_plan(&self) -> Vec<SettingWarning> {
         let layer = |wanted| self.layers.iter().find(|(name, _)| *name == wanted);
-        let (Some(plan), Some(&operator)) = (self.plan, layer(LayerName::Operator)) else {
+        let Some(plan) = self.plan else {
             return Vec::new();
         };
+        let (operator, stored) = (layer(LayerName::Operator), layer(LayerName::StoredPlan));
+        // If the file selects the plan, its author has seen both values, unless the API has set that of the plan.
+        let is_selected = operator.is_some_and(|it| it.1.plan.is_some());
+        let entry = layer(LayerName::Tenant).filter(|_| is_selected || stored.is_some());
+        if operator.is_none() && entry.is_none() {
+            return Vec::new();
+        }
         let planned = Vec::from_iter(self.below(LayerName::Tenant).into_iter().map(|it| it.1));
         let check = |layer: NamedLayer<'_>, above: &[&Layer], remedy| {
             let found = likely_mistakes::below_plan(layer.1, &planned, above, plan, remedy);
-            Vec::from_iter(found.into_iter().map(|problem| {
+            let is_unseen = |problem: &Problem| {
+                let is_stored = |it: &NamedLayer<'_>| {
+                    deciding_entry(it.1.node(), &keys(&problem.path)).is_some()
+                };
+                layer.0 == LayerName::Operator || is_selected || stored.is_some_and(is_stored)
+            };
+            Vec::from_iter(found.into_iter().filter(is_unseen).map(|problem| {
                 let value = layer
                     .1
                     .entry(&keys(&problem.path))
@@ -311,18 +324,11 @@ impl<'a> Subject<'a> {
                 }
             }))
         };
-        let mut found = check(
-            operator,
-            &[],
-            r#"remove it with "spanmillctl overrides unset""#,
-        );
-        // If the file selects the plan, its author has seen both values.
-        if let Some(&entry) = layer(LayerName::Tenant).filter(|_| operator.1.plan.is_some()) {
-            found.extend(check(
-                entry,
-                &[operator.1],
-                "remove it from the runtime file",
-            ));
+        let unset = r#"remove it with "spanmillctl overrides unset""#;
+        let mut found = operator.map_or_else(Vec::new, |it| check(*it, &[], unset));
+        if let Some(&entry) = entry {
+            let above = Vec::from_iter(operator.map(|it| it.1));
+            found.extend(check(entry, &above, "remove it from the runtime file"));
         }
         found
     }

@@ -68,8 +68,10 @@ impl OperatorOverrides {
     ) -> Result<AccountResponse, UserOverridesError> {
         let _write_lock = self.write_locks.lock(tenant).await?;
         self.follower().store.check_shared()?;
-        if let AccountChange::Create(request) = change {
-            Box::pin(self.catch_up(tenant, request.plan.as_deref())).await?;
+        if let AccountChange::Create(request) = change
+            && let Some(plan) = &request.plan
+        {
+            Box::pin(self.catch_up_with_plans(tenant, vec![plan.as_str()])).await?;
         }
         // All attempts share the id, so that a later one recognizes the write of an earlier one. So does a
         // request that repeats its `request_id`. The other changes are harmless to repeat, and must not be skipped.

@@ -100,11 +100,10 @@ impl OperatorOverrides {
             {
                 return Err(invalid("content", "is that of a tenant; export it again"));
             }
-            Box::pin(self.catch_up(tenant, None)).await?;
-        } else {
-            for selected in backup.settings.selected_plans() {
-                Box::pin(self.catch_up(tenant, Some(selected))).await?;
-            }
+            Box::pin(self.catch_up_with_tenants(tenant)).await?;
+        } else if backup.settings != TimedSettings::default() {
+            let selected = Vec::from_iter(backup.settings.selected_plans());
+            Box::pin(self.catch_up_with_plans(tenant, selected)).await?;
         }
         let mut warn = |text: &str| plan.response.warnings.push(text.to_owned());
         if known.last_ms() > saved.last_ms() {

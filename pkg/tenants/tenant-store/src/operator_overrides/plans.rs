@@ -30,6 +30,13 @@ const NAMED_TENANTS: usize = 5;
 /// The comment of the entry that restores a plan.
 const RESTORED: &str = "Restored, because a tenant got the plan during its removal.";
 
+/// The problem of a creation or deletion whose name is in the history, while the plan is not in that state.
+const OUTDATED_NAME: &str = "is that of an earlier change of this plan; choose another name";
+
+/// The warning for the deletion of a plan that the runtime file has too.
+const STAYS_IN_FILE: &str =
+    "The runtime file has this plan too, so it stays, with the values of that file.";
+
 impl OperatorOverrides {
     /// Lists the plans of the runtime file and of the API, as this node knows them.
     pub fn plans(&self) -> PlansResponse {
@@ -37,23 +44,64 @@ impl OperatorOverrides {
             .plan_summaries(&self.follower().layer.later_documents())
     }
 
-    /// Applies the changes by other nodes on which a change depends: for a plan those of all tenants, and for a tenant
-    /// that of the plan which it gets.
-    pub(super) async fn catch_up(
+    /// Returns a clone that rejects the changes which these nodes would ignore, because they know no stored plans.
+    #[must_use]
+    pub fn with_nodes_without_plans(&self, nodes: Vec<String>) -> Self {
+        Self {
+            nodes_without_plans: nodes,
+            ..self.clone()
+        }
+    }
+
+    fn check_upgraded(&self) -> Result<(), UserOverridesError> {
+        match self.nodes_without_plans.as_slice() {
+            [] => Ok(()),
+            nodes => Err(UserOverridesError::NodesWithoutPlans(nodes.join(", "))),
+        }
+    }
+
+    /// Prepares the change of a plan: applies the changes of all tenants by other nodes. The key of a tenant passes.
+    pub(super) async fn catch_up_with_tenants(
         &self,
         key: &TenantId,
-        selected: Option<&str>,
     ) -> Result<(), UserOverridesError> {
-        let follower = self.follower();
         if key.plan_name().is_some() {
-            follower.poll().await?;
-        } else if let Some(plan) = selected.and_then(|it| self.removable_plan(it)) {
-            let stored = follower.get(&plan).await?;
-            if stored.is_some_and(|it| Some(it.version) != follower.version(&plan)) {
-                follower.refresh(plan).await;
+            self.check_upgraded()?;
+            self.follower().poll().await?;
+        }
+        Ok(())
+    }
+
+    /// Prepares the change of a tenant: applies what other nodes have changed in the `selected` plans, and in the one
+    /// that the runtime file gives it. The key of a plan passes.
+    pub(super) async fn catch_up_with_plans(
+        &self,
+        key: &TenantId,
+        selected: Vec<&str>,
+    ) -> Result<(), UserOverridesError> {
+        if key.plan_name().is_none() {
+            let in_file = self.overrides.plan_in_file(key);
+            let names = selected.into_iter().chain(in_file.as_deref());
+            let plans = BTreeSet::from_iter(names.filter_map(TenantId::of_plan));
+            for plan in plans {
+                self.follower().catch_up(plan).await?;
             }
         }
         Ok(())
+    }
+
+    /// Rejects settings of a tenant that newly select a plan which a node would ignore.
+    pub(super) fn check_selection(
+        &self,
+        before: &TimedSettings,
+        after: &TimedSettings,
+    ) -> Result<(), UserOverridesError> {
+        let is_new = |name: &&str| before.selected_plans().all(|it| it != *name);
+        let mut new = after.selected_plans().filter(is_new);
+        match new.any(|it| self.overrides.store_has_plan(it)) {
+            true => self.check_upgraded(),
+            false => Ok(()),
+        }
     }
 
     /// Checks a proposal for the tenants of its plan, and adds what it does to them.
@@ -74,12 +122,20 @@ impl OperatorOverrides {
             let warnings =
                 self.check_plan(key, &record.settings, &proposal.entry.settings, is_deletion)?;
             proposal.response.warnings.extend(warnings);
+            if is_deletion && self.overrides.file_has_plan(plan) {
+                proposal.response.warnings.push(STAYS_IN_FILE.to_owned());
+            }
+        } else if matches!(change, OperatorChange::Rollback(_))
+            && !record.settings.creates_plan()
+            && !self.overrides.file_has_plan(plan)
+        {
+            return Err(UserOverridesError::UnknownPlan(plan.to_owned()));
         }
         Ok(())
     }
 
     /// Rejects valid settings of a plan that remove it from tenants or harm one, now or after an expiry. Returns the
-    /// warnings about single tenants. The key of a tenant passes.
+    /// warnings about single tenants. For a tenant, it is [`Self::check_selection`].
     pub(super) fn check_plan(
         &self,
         key: &TenantId,
@@ -88,7 +144,7 @@ impl OperatorOverrides {
         is_deletion: bool,
     ) -> Result<Vec<String>, UserOverridesError> {
         let Some(plan) = key.plan_name() else {
-            return Ok(Vec::new());
+            return self.check_selection(before, after).map(|()| Vec::new());
         };
         // A change of a tenant is checked with the plan in force, so it would miss a later exposure of its headers.
         let mut temporary = after.temporary.iter().flat_map(|it| &it.edits);
@@ -143,9 +199,13 @@ impl OperatorOverrides {
     ) -> Result<(), UserOverridesError> {
         for plan in plans {
             if let Some(name) = key.plan_name() {
-                self.follower().poll().await?;
+                let unchecked = |error: UserOverridesError| {
+                    UserOverridesError::UncheckedRemoval(error_chain(&error).to_string())
+                };
+                let polled = self.follower().poll().await;
+                polled.map_err(|error| unchecked(error.into()))?;
                 if let Err(in_use) = self.reject_used_plan(name) {
-                    self.restore_plan(&plan).await?;
+                    self.restore_plan(&plan).await.map_err(unchecked)?;
                     return Err(in_use);
                 }
             } else if let Err(error) = self.restore_plan(&plan).await {
@@ -219,6 +279,31 @@ impl OperatorOverrides {
     }
 }
 
+/// Returns the plans that a tenant's record selects before or after a change; `None` if the change leaves its plan, its
+/// destinations and their headers alone.
+pub(super) fn involved<'a>(record: &'a Record, change: &'a OperatorChange) -> Option<Vec<&'a str>> {
+    let mut plans = Vec::from_iter(record.settings.selected_plans());
+    match change {
+        OperatorChange::Patch(request) | OperatorChange::Replace(request) => {
+            let patches = [&request.settings, &request.add, &request.remove].into_iter();
+            let mut edits = patches.flat_map(|it| Edit::all_of(&it.clone().into()));
+            let matters = |edit: Edit| match edit.keys.as_slice() {
+                [_, key, ..] => key.starts_with("remote_write"),
+                _ => true,
+            };
+            if matches!(change, OperatorChange::Patch(_)) && !edits.any(matters) {
+                return None;
+            }
+            plans.extend(request.settings.get("plan").and_then(|it| it.as_str()));
+        }
+        _ => {
+            let versions = record.entries(ChangedLayer::Operator);
+            plans.extend(versions.flat_map(|it| it.settings.selected_plans()));
+        }
+    }
+    Some(plans)
+}
+
 /// Checks a request against the existence of its plan, and returns the edit that creates the plan or keeps it.
 pub(super) fn existence(
     overrides: &Overrides,
@@ -246,16 +331,26 @@ pub(super) fn existence(
         _ if is_creation && is_created && !is_repeated => {
             return Err(UserOverridesError::PlanExists);
         }
+        // A repetition writes nothing, so it must not succeed if its effect has ended.
+        OperatorChange::CreatePlan(_) if is_repeated && !is_created => {
+            return Err(invalid("name", OUTDATED_NAME));
+        }
+        OperatorChange::DeletePlan(_)
+            if is_repeated && record.settings != TimedSettings::default() =>
+        {
+            return Err(invalid("name", OUTDATED_NAME));
+        }
         OperatorChange::CreatePlan(_) => true,
+        OperatorChange::DeletePlan(_) if is_repeated => false,
         // Only a forced replacement gets past a damaged record, and so has to bring its plan back.
         OperatorChange::Replace(_) if record.last_version == 0 && record.is_trimmed() => {
             !overrides.file_has_plan(plan)
         }
-        _ if !is_created && !is_repeated && !overrides.file_has_plan(plan) => {
+        _ if !is_created && !overrides.file_has_plan(plan) => {
             return Err(UserOverridesError::UnknownPlan(plan.to_owned()));
         }
         OperatorChange::DeletePlan(_)
-            if !is_created && !is_repeated && record.settings == TimedSettings::default() =>
+            if !is_created && record.settings == TimedSettings::default() =>
         {
             return Err(invalid(
                 "",

@@ -46,7 +46,7 @@ impl OperatorApi {
         }
         self.check_roles(tenant, &change, origin).await?;
         let secret = new_token().map_err(Rejection::internal)?;
-        let (layer, id) = (self.layer.clone(), tenant.clone());
+        let (layer, id) = (self.layer_for_change(), tenant.clone());
         let work = Box::pin(async move {
             let hash = hash_token(&secret);
             layer
@@ -147,7 +147,10 @@ pub(crate) fn api_routes() -> ApiRoutes<Option<OperatorApi>> {
             .body::<CreateRequest>("POST")
             .errors(&[
                 API_OFF,
-                (409, "The tenant exists or is deleted."),
+                (
+                    409,
+                    "The tenant exists or is deleted, or a node would ignore its plan.",
+                ),
                 NOT_JSON,
                 STORE_FULL,
             ]),

@@ -9,10 +9,9 @@ use api::overrides::{
 use api::plans::{DeletePlanRequest, PlansResponse};
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
 use model::TenantId;
 use server::Access;
-use tenant_store::{DryRun, OperatorChange};
+use tenant_store::{DryRun, OperatorChange, OperatorOverrides};
 
 use super::{CHANGE, ChangeQuery, OperatorApi, change, enabled, history, show};
 use crate::api_routes::errors::{API_OFF, OTHER_VERSION, STORE_FULL, TOO_LARGE};
@@ -29,18 +28,10 @@ const CONFLICT: (u16, &str) = (
 );
 
 impl OperatorApi {
-    /// Rejects a write of a plan while a node would ignore it. The key of a tenant passes.
-    pub(crate) fn check_upgraded(&self, key: &TenantId) -> Result<(), Rejection> {
-        let old = key.plan_name().map(|_| self.tenants.nodes_without_plans());
-        let Some(old) = old.filter(|it| !it.is_empty()) else {
-            return Ok(());
-        };
-        let why = format!(
-            "plans cannot be changed through the API while nodes run 0.3.0 or earlier, because those would ignore \
-             them: {}. Upgrade these nodes, or forget them if they are gone for good",
-            old.join(", ")
-        );
-        Err(Rejection::new(StatusCode::CONFLICT, why))
+    /// Returns the stored settings for a change, which they reject if a node would ignore its plan.
+    pub(crate) fn layer_for_change(&self) -> OperatorOverrides {
+        self.layer
+            .with_nodes_without_plans(self.tenants.nodes_without_plans())
     }
 
     /// Adds to the dry run of a plan its estimated effect on one tenant.

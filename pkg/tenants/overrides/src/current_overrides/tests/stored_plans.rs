@@ -70,3 +70,46 @@ fn plan_without_its_secret_is_reported_and_follows_the_file_of_the_secret() {
     reloader.overrides.reload_secrets(&reloader.sources);
     assert_eq!(state(&harness), (9, 1, false));
 }
+
+#[test]
+fn unreadable_plan_holds_back_the_samples_of_its_tenants_unless_it_was_read_before() {
+    let config = "metrics_generator: {storage: {remote_write: [{url: 'http://all'}]}}";
+    for file in ["overrides: {}", "plans: {pro: {}}"] {
+        let harness = Harness::new(config, file);
+        let reject = || {
+            let (overrides, key) = (&harness.reloader.overrides, TenantId::of_plan("pro"));
+            overrides.reject_operator_document(&key.unwrap(), "is damaged".to_owned());
+        };
+        let destinations = || ["a", "other"].map(|it| harness.get(it).remote_write.len());
+        harness.store("a", &json!({"plan": "pro"}));
+        reject();
+        assert_eq!(destinations(), [0, 1], "{file}");
+        let rejected = harness.rejected("a");
+        assert!(
+            rejected.contains("is damaged") && !rejected.contains("no plan"),
+            "{rejected}"
+        );
+
+        harness.store_plan(json!({"plan": "pro"}));
+        assert_eq!((destinations(), &*harness.rejected("a")), ([1, 1], ""));
+        reject();
+        assert_eq!(destinations(), [1, 1], "{file}");
+    }
+}
+
+#[test]
+fn entry_below_a_value_that_the_api_gave_its_plan_has_a_warning() {
+    let file = "plans: {pro: {metrics_generator: {max_active_series: 4000, max_active_entities: 9000}}}
+overrides: {a: {plan: pro, metrics_generator: {max_active_series: 5000, max_active_entities: 2000}}}";
+    let harness = Harness::new(CONFIG, file);
+    let below_plan = || {
+        let found = harness
+            .reloader
+            .overrides
+            .warnings(Some(&TenantId::parse("a").unwrap()));
+        Vec::from_iter(found.iter().filter_map(|it| it.below_plan.clone()))
+    };
+    assert!(below_plan().is_empty());
+    harness.store_plan(json!({"metrics_generator": {"max_active_series": 20000}}));
+    assert_eq!(below_plan(), ["metrics_generator.max_active_series: 5000"]);
+}

@@ -428,3 +428,124 @@ async fn index_of_a_large_store_has_the_plans() {
     let new = start(storage.path(), NO_PLANS).await;
     assert_eq!((new.limit(), lists(&new)), (100, 0));
 }
+
+#[tokio::test]
+async fn change_of_a_tenant_is_checked_with_the_plan_that_another_node_has_just_changed() {
+    let secret = headers(json!({"Authorization": {"secret": "key"}}));
+    let destination = || OperatorChange::Patch(request(&to("https://theirs"), None));
+    let selection = OperatorChange::Patch(request(&json!({"plan": "pro"}), None));
+    let in_file = "plans: {pro: {}}";
+    for (file, has_left, change) in [
+        (NO_PLANS, false, destination()),
+        (in_file, false, destination()),
+        (
+            "{plans: {pro: {}}, overrides: {'*': {plan: pro}}}",
+            false,
+            destination(),
+        ),
+        (in_file, true, selection),
+        (NO_PLANS, true, rollback(None)),
+        (NO_PLANS, true, undo("leave")),
+    ] {
+        let storage = tempfile::tempdir().unwrap();
+        let stale = start(storage.path(), file).await;
+        stale.create_plan(limit(100)).await.unwrap();
+        if !file.contains('*') {
+            stale.select("pro").await;
+        }
+        if has_left {
+            stale.change(destination()).await.unwrap();
+            let leave = named(&json!({"plan": ""}), "leave");
+            stale.change(OperatorChange::Patch(leave)).await.unwrap();
+        }
+        let other = start(storage.path(), file).await;
+        other.patch_plan(secret.clone(), None).await.unwrap();
+        let result = format!("{:?}", stale.change(change.clone()).await);
+        assert!(
+            result.contains("Authorization from the plan"),
+            "{file}, {change:?}: {result}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn header_of_a_plan_cannot_be_hidden_for_a_time_with_its_block() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = start(storage.path(), NO_PLANS).await;
+    let secret = headers(json!({"Authorization": {"secret": "key"}}));
+    process.create_plan(secret).await.unwrap();
+    let error = process.patch_plan(generator(Value::Null), Some(1)).await;
+    assert!(error.unwrap_err().contains("cannot be temporary"));
+    for value in [json!([]), json!(""), json!("null")] {
+        let result = process.patch_plan(generator(value), Some(1)).await;
+        assert!(result.is_err(), "{result:?}");
+    }
+}
+
+#[tokio::test]
+async fn tenant_gets_no_plan_that_a_node_would_ignore() {
+    let storage = tempfile::tempdir().unwrap();
+    let mut process = start(storage.path(), "plans: {free: {}}").await;
+    process.create_plan(limit(100)).await.unwrap();
+    process.select("pro").await;
+    process.api = process.api.with_nodes_without_plans(vec!["g2".to_owned()]);
+    process.set(series(200), None).await;
+    process.select("free").await;
+    for error in [
+        process
+            .patch(json!({"plan": "pro"}), None)
+            .await
+            .unwrap_err(),
+        process
+            .patch(json!({"plan": "pro"}), Some(1))
+            .await
+            .unwrap_err(),
+        process.roll_back(None).await.unwrap_err().to_string(),
+        process.patch_plan(limit(1), None).await.unwrap_err(),
+    ] {
+        assert!(error.contains("ignore them: g2."), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn deletion_that_cannot_be_checked_says_that_it_is_stored() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = start(storage.path(), NO_PLANS).await;
+    process.create_plan(limit(100)).await.unwrap();
+    let removal = process.checked(&key("pro"), deletion()).await;
+    fs::create_dir_all(record_file(storage.path())).unwrap();
+    process.api.follower().refresh(acme()).await;
+    let error = process.api.commit(&key("pro"), removal).await.unwrap_err();
+    assert!(
+        error.to_string().starts_with("the plan is deleted"),
+        "{error}"
+    );
+    assert_eq!(process.api.plans().former, ["pro"]);
+}
+
+#[tokio::test]
+async fn change_that_would_not_have_its_effect_on_a_plan_fails() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = start(storage.path(), NO_PLANS).await;
+    let fails = async |change: OperatorChange, part: &str| {
+        let error = process.change_plan(change).await.unwrap_err();
+        assert!(error.contains(part), "{error}");
+    };
+    let raise = || OperatorChange::Patch(named(&limit(200), "raise"));
+    fails(rollback(Some(0)), "no plan").await;
+    process.create_plan(limit(100)).await.unwrap();
+    process.change_plan(raise()).await.unwrap();
+    process.change_plan(deletion()).await.unwrap();
+    assert!(!process.change_plan(deletion()).await.unwrap().stored);
+    let creation = OperatorChange::CreatePlan(named(&limit(100), "new"));
+    fails(creation, "choose another name").await;
+    fails(raise(), "no plan").await;
+    process.change_plan(rollback(None)).await.unwrap();
+    fails(deletion(), "choose another name").await;
+
+    let storage = tempfile::tempdir().unwrap();
+    let process = start(storage.path(), "plans: {pro: {}}").await;
+    process.create_plan(limit(100)).await.unwrap();
+    let warnings = process.change_plan(deletion()).await.unwrap().warnings;
+    assert!(warnings.concat().contains("so it stays"), "{warnings:?}");
+}
