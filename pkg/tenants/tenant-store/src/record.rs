@@ -288,7 +288,7 @@ impl Record {
         steps
     }
 
-    fn entries(&self, layer: ChangedLayer) -> impl DoubleEndedIterator<Item = &Entry> {
+    pub(crate) fn entries(&self, layer: ChangedLayer) -> impl DoubleEndedIterator<Item = &Entry> {
         self.history.iter().filter(move |entry| entry.is_in(layer))
     }
 
