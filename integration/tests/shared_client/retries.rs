@@ -89,6 +89,24 @@ async fn at_a_single_process() -> anyhow::Result<()> {
     spanmill.finish(&[("good", 10), ("stuck", 11)]).await
 }
 
+/// The settings of `typo` may name a required forwarder.
+#[tokio::test]
+async fn invalid_settings_of_one_tenant_cause_no_retry() -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let port = spanmill_integration::ports::Port::reserve()?;
+    let unused = port.address().to_string();
+    let config = settings(directory.path(), &unused, &unused)?;
+    let tenants = "overrides: {typo: {no_such_key: 1}}";
+    std::fs::write(directory.path().join("runtime.yaml"), tenants)?;
+    let spanmill = builder().config(&config).start().await?;
+    let (url, request) = (spanmill.otlp_http(), mixed(&[("a", 1), ("typo", 2)]));
+    let (rejected, message) = send(&url, &request).await?;
+    assert_eq!(rejected, 2);
+    assert!(message.starts_with("not_forwarded: 2 spans of typo ("));
+    assert_eq!(post(&url, &request, Some("typo")).await?.status, 503);
+    spanmill.check_scraped(&[("a", 1)]).await
+}
+
 #[test]
 fn at_another_distributor() -> anyhow::Result<()> {
     Network::run(async |mut network| {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use distributor::{
-    ClusterPusher, ClusterPusherDependencies, Distributor, Limits, LocalGenerator, SharedRequests,
-    UsageTracker,
+    ClusterPusher, ClusterPusherDependencies, Distributor, Existence, Limits, LocalGenerator,
+    SharedRequests, UsageTracker,
 };
 use forwarders::Forwarders;
 use generator::Generator;
@@ -75,11 +75,20 @@ fn shared_requests(common: &Common<'_>, mode: &Mode<()>) -> Option<SharedRequest
     let (overrides, accounts) = (common.overrides.clone(), common.stored_layers.accounts());
     let directory = mode.cluster().map(|it| it.directory.clone());
     let generator = mode.generator().cloned();
-    SharedRequests::new(&common.config.distributor.tenant, history, move |tenant| {
-        overrides.has_tenant(tenant)
-            || accounts.has(tenant)
-            || generator.as_ref().is_some_and(|it| it.has_tenant(tenant))
-            || directory.as_ref().is_some_and(|it| it.has_series(tenant))
+    SharedRequests::new(&common.config.distributor.tenant, history, move |tenants| {
+        let mut found = match &directory {
+            Some(directory) => directory.find_series(tenants),
+            None => vec![Existence::Unknown; tenants.len()],
+        };
+        for (existence, tenant) in found.iter_mut().zip(tenants) {
+            if overrides.has_tenant(tenant)
+                || accounts.has(tenant)
+                || generator.as_ref().is_some_and(|it| it.has_tenant(tenant))
+            {
+                *existence = Existence::Known;
+            }
+        }
+        found
     })
 }
 

@@ -318,6 +318,11 @@ impl Distributor {
 }
 
 impl AcceptedPush {
+    /// Returns whether the push counts towards its tenant's rate. One without valid spans does not.
+    pub(crate) fn is_charged(&self) -> bool {
+        self.pending.spans > 0
+    }
+
     /// Counts the spans as rejected, and returns the error.
     pub(crate) fn reject(&mut self, error: ReceiveError) -> ReceiveError {
         self.pending.reject(error)

@@ -248,15 +248,15 @@ impl ReceiveError {
             Self::Body(_)
             | Self::Call(_)
             | Self::Part { .. }
-            | Self::Forward(ForwardError::Unavailable { .. } | ForwardError::Unsettled { .. })
+            | Self::Forward(ForwardError::Unavailable { .. })
             | Self::Push(PushError::Unavailable { .. }) => false,
-            // A retry would make all tenants of the client wait for the rate of one.
+            // A retry would make all tenants of the client wait for the rate of one, or for a repair of its settings.
             Self::Limit(_)
             | Self::Tenant(_)
             | Self::Malformed { .. }
             | Self::MalformedJson { .. }
             | Self::NotConverted { .. }
-            | Self::Forward(ForwardError::Rejected { .. })
+            | Self::Forward(ForwardError::Rejected { .. } | ForwardError::Unsettled { .. })
             | Self::Push(PushError::Malformed { .. })
             | Self::UnsupportedMediaType { .. }
             | Self::MethodNotAllowed

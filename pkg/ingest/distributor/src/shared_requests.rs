@@ -7,6 +7,7 @@
 mod attempt;
 mod partial_success;
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -48,6 +49,9 @@ const MAX_WINDOW: usize = 2_048;
 /// The memory in bytes that the split of a request needs for each resource, if each has another tenant.
 const SPLIT_BYTES_PER_RESOURCE: usize = 256;
 
+/// The most memory of a split for each byte of the request. A resource that names a tenant has at least 16 bytes.
+const SPLIT_BYTES_PER_BYTE: usize = SPLIT_BYTES_PER_RESOURCE / 16;
+
 /// The least time between two log lines with the same reason.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -55,14 +59,34 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub struct SharedRequests {
     attributes: TenantAttributes,
     max_tenants: usize,
-    max_new_per_minute: u64,
-    /// Each new tenant adds 60, so that the rate for a minute drains in each second.
-    new_tenants: Mutex<LeakyBucket>,
-    is_known: Box<dyn Fn(&TenantId) -> bool + Send + Sync>,
+    new_tenants: TenantRate,
+    /// The tenants that probably exist. A rate bounds the false positives among them.
+    probable_tenants: TenantRate,
+    look_up: Box<LookUp>,
     /// `None` if equal requests are not retries.
     history: Option<PushHistory>,
     /// One for each of [`NotAdmitted::VARIANTS`].
     logs: Vec<LogThrottle>,
+}
+
+/// The evidence that a tenant exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Existence {
+    /// There is none, so the tenant is new.
+    Unknown,
+    /// Only a Bloom filter with many false positives has the tenant.
+    Probable,
+    /// The tenant exists.
+    Known,
+}
+
+type LookUp = dyn Fn(&[&TenantId]) -> Vec<Existence> + Send + Sync;
+
+/// A limit on the number of tenants in a minute.
+struct TenantRate {
+    per_minute: u64,
+    /// Each tenant adds 60, so that the rate for a minute drains in each second.
+    bucket: Mutex<LeakyBucket>,
 }
 
 /// The decoded request of a shared client.
@@ -82,20 +106,20 @@ struct TenantPart {
 }
 
 impl SharedRequests {
-    /// Returns `None` if only headers name tenants. `is_known` says whether a tenant exists although it has not sent to
-    /// this distributor. Without a `history`, a retry repeats all parts.
+    /// Returns `None` if only headers name tenants. `look_up` returns one result for each of the tenants that have
+    /// not sent to this distributor. Without a `history`, a retry repeats all parts.
     pub fn new(
         config: &TenantSourceConfig,
         history: Option<PushHistory>,
-        is_known: impl Fn(&TenantId) -> bool + Send + Sync + 'static,
+        look_up: impl Fn(&[&TenantId]) -> Vec<Existence> + Send + Sync + 'static,
     ) -> Option<Self> {
         let log = |_| LogThrottle::new(LOG_INTERVAL);
         Some(Self {
             attributes: TenantAttributes::new(config)?,
             max_tenants: config.max_tenants_per_request as usize,
-            max_new_per_minute: config.max_new_tenants_per_minute.into(),
-            new_tenants: Mutex::new(LeakyBucket::new(Instant::now())),
-            is_known: Box::new(is_known),
+            new_tenants: TenantRate::new(config.max_new_tenants_per_minute),
+            probable_tenants: TenantRate::new(config.max_tenants_per_request),
+            look_up: Box::new(look_up),
             history,
             logs: NotAdmitted::VARIANTS.iter().map(log).collect(),
         })
@@ -105,10 +129,24 @@ impl SharedRequests {
         &self.attributes
     }
 
-    fn admits_new_tenant(&self, now: Instant) -> bool {
-        let rate = self.max_new_per_minute;
-        let added = self.new_tenants.lock().add(now, 60, rate, 60 * rate);
-        added.is_ok()
+    /// Counts a tenant that is not known to exist, if a rate has room for it.
+    fn admits(&self, existence: Existence, now: Instant) -> bool {
+        existence == Existence::Probable && self.probable_tenants.admits(now)
+            || self.new_tenants.admits(now)
+    }
+}
+
+impl TenantRate {
+    fn new(per_minute: u32) -> Self {
+        Self {
+            per_minute: per_minute.into(),
+            bucket: Mutex::new(LeakyBucket::new(Instant::now())),
+        }
+    }
+
+    fn admits(&self, now: Instant) -> bool {
+        let rate = self.per_minute;
+        self.bucket.lock().add(now, 60, rate, 60 * rate).is_ok()
     }
 }
 
@@ -156,6 +194,7 @@ impl Distributor {
         let malformed = |source| ReceiveError::Malformed { source };
         let resources = Request::new(&request.request).resource_spans();
         let split_bytes = resources.map_while(Result::ok).count() * SPLIT_BYTES_PER_RESOURCE;
+        let split_bytes = split_bytes.min(request.request.len() * SPLIT_BYTES_PER_BYTE);
         let grown = request.memory.grow_to(request.request.len() + split_bytes);
         grown.map_err(BodyError::from)?;
         let parts = shared.attributes.split(&request.request);
@@ -165,9 +204,12 @@ impl Distributor {
             // It may be a message of another protocol.
             validate::check(&request.request).map_err(malformed)?;
         }
-        let (mut admitted, mut new, mut existing) = (Vec::new(), Vec::new(), 0);
-        let parts = parts.iter().zip(spans).enumerate();
-        for (index, (part, spans)) in parts.filter(|(_, (_, spans))| *spans > 0) {
+        let (mut admitted, mut others) = (Vec::new(), Vec::new());
+        for (index, (part, spans)) in parts.iter().zip(spans).enumerate() {
+            // An undecodable part may hide spans, so the client has to learn of it.
+            if spans == 0 && validate::check(&part.to_request()).is_ok() {
+                continue;
+            }
             let tenant = match admit(&request.client, part) {
                 Ok(tenant) => tenant,
                 Err((reason, name)) => {
@@ -175,27 +217,35 @@ impl Distributor {
                     continue;
                 }
             };
-            let is_existing = self.metrics.has_tenant(tenant)
-                || shared.attributes.fallback() == Some(tenant)
-                || (shared.is_known)(tenant);
-            existing += usize::from(is_existing);
-            match (attempt.is_settled(index), is_existing) {
-                (true, _) => {}
-                (false, true) => admitted.push((index, tenant, part, spans)),
-                (false, false) => new.push((index, tenant, part, spans)),
+            if self.metrics.has_tenant(tenant) || shared.attributes.fallback() == Some(tenant) {
+                admitted.push((index, tenant, part, spans));
+            } else {
+                others.push((index, tenant, part, spans));
             }
         }
-        let (places, now) = (shared.max_tenants.saturating_sub(existing), Instant::now());
-        for (place, (index, tenant, part, spans)) in new.into_iter().enumerate() {
+        let tenants = Vec::from_iter(others.iter().map(|(_, tenant, ..)| *tenant));
+        let found = match tenants.is_empty() {
+            true => Vec::new(),
+            false => (shared.look_up)(&tenants),
+        };
+        let mut others = Vec::from_iter(found.into_iter().zip(others));
+        others.sort_by_key(|(existence, _)| Reverse(*existence));
+        let now = Instant::now();
+        for (existence, (index, tenant, part, spans)) in others {
             let name = tenant.as_str();
-            if place >= places {
+            if existence == Existence::Known {
+                admitted.push((index, tenant, part, spans));
+            } else if attempt.is_settled(index) {
+                // An earlier attempt has applied the limits to it.
+            } else if admitted.len() >= shared.max_tenants {
                 attempt.not_admitted(index, NotAdmitted::TooManyTenants, name, spans);
-            } else if !shared.admits_new_tenant(now) {
+            } else if !shared.admits(existence, now) {
                 attempt.not_admitted(index, NotAdmitted::TooManyNewTenants, name, spans);
             } else {
                 admitted.push((index, tenant, part, spans));
             }
         }
+        admitted.retain(|(index, ..)| !attempt.is_settled(*index));
         let copy = |(index, tenant, part, spans): (_, &TenantId, &Part<'_>, _)| TenantPart {
             index,
             push: Push {
@@ -229,6 +279,9 @@ impl Distributor {
         let memory = RequestMemory::default();
         let accepted = checked.and_then(|checked| {
             let mut accepted = self.accept(part.push, checked)?;
+            if accepted.is_charged() {
+                attempt.note_charge(&of);
+            }
             let reserved = self.reserve_memory(&of.tenant, of.bytes, &memory);
             reserved.map_err(|error| accepted.reject(BodyError::from(error).into()))?;
             Ok(accepted)

@@ -11,6 +11,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use distributor::Existence;
 use generator::{Generator, shard_settings};
 use model::TenantId;
 use overrides::Overrides;
@@ -20,7 +21,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 pub(super) use self::announcement::DataKind;
-use self::announcement::{Announcement, has_bucket, may_have, names};
+use self::announcement::{Announcement, find_series, has_bucket, may_have};
 use self::shard_history::ShardHistory;
 use crate::{GeneratorRole, ShutdownGroup};
 
@@ -170,11 +171,10 @@ impl TenantDirectory {
         true
     }
 
-    /// Returns whether a generator has announced series of a tenant, with rare false positives.
-    pub fn has_series(&self, tenant: &TenantId) -> bool {
+    /// Returns for each tenant whether a generator has announced series of it.
+    pub fn find_series(&self, tenants: &[&TenantId]) -> Vec<Existence> {
         let members = self.0.ring.members();
-        let has = |status: &MemberStatus| names(&status.announcement, DataKind::Series, tenant);
-        members.iter().any(has)
+        find_series(members.iter().map(|status| &*status.announcement), tenants)
     }
 
     /// Returns the ids of the members that may have one kind of a tenant's data, including dead ones.

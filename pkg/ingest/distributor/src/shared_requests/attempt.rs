@@ -1,5 +1,7 @@
 //! One attempt of a shared client to push a request: counts how its parts end, and records them for a retry.
 
+use std::collections::HashMap;
+
 use model::{PushError, PushOutcome, TenantId};
 
 use super::SharedRequests;
@@ -10,8 +12,8 @@ use crate::metrics::Receiver;
 use crate::push_history::{PushKey, SettledParts};
 use crate::rejections::Cause;
 
-/// The parts that have ended. Dropping it before [`finish`](Self::finish) records them, because a client that
-/// disconnects will retry.
+/// The parts that have ended. Dropping it before [`finish`](Self::finish) records them and refunds the others,
+/// because a client that disconnects will retry.
 pub(super) struct Attempt<'a> {
     distributor: &'a Distributor,
     shared: &'a SharedRequests,
@@ -25,6 +27,8 @@ pub(super) struct Attempt<'a> {
     settled: SettledParts,
     /// Whether this attempt has settled a part.
     has_news: bool,
+    /// The tenant and the bytes of each part that counts towards a rate, and is not settled.
+    charged: HashMap<usize, (TenantId, u64)>,
     response: PartialSuccess,
     /// The first part that needs a retry, and the number of all of them.
     failed: Option<(TenantId, ReceiveError, usize)>,
@@ -60,6 +64,7 @@ impl<'a> Attempt<'a> {
             version,
             settled,
             has_news: false,
+            charged: HashMap::new(),
             response: PartialSuccess::default(),
             failed: None,
         }
@@ -101,6 +106,12 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// Notes that a part counts towards its tenant's rate. It is refunded unless this attempt settles it.
+    pub(super) fn note_charge(&mut self, part: &PartOf) {
+        let charge = (part.tenant.clone(), part.bytes as u64);
+        self.charged.insert(part.index, charge);
+    }
+
     /// Counts a part that was accepted, is discarded, or needs a retry.
     pub(super) fn end_part(&mut self, part: PartOf, result: Result<PushOutcome, ReceiveError>) {
         let (distributor, name) = (self.distributor, part.tenant.as_str());
@@ -129,8 +140,9 @@ impl<'a> Attempt<'a> {
             (self.response).add(cause.reason.into(), name, spans, || cause.message);
             return;
         }
-        // Otherwise retries would use up the tenant's rate, and the part would then be discarded.
-        distributor.limits.refund(&part.tenant, part.bytes as u64);
+        if let Some((tenant, bytes)) = self.charged.remove(&part.index) {
+            distributor.limits.refund(&tenant, bytes);
+        }
         self.failed.get_or_insert((part.tenant, error, 0)).2 += 1;
     }
 
@@ -142,13 +154,14 @@ impl<'a> Attempt<'a> {
     pub(super) async fn finish(mut self) -> Result<PushOutcome, ReceiveError> {
         let Some((tenant, error, tenants)) = self.failed.take() else {
             // After a first attempt only a lost response causes a retry, and generators recognize that.
-            if self.version == 0 {
+            if self.version == 0 || !self.has_news {
                 self.key = None;
             }
             return Ok(self.outcome());
         };
         let history = self.shared.history.as_ref();
         if self.save()
+            && self.has_news
             && let Some(history) = history
         {
             history.until_replicated().await;
@@ -163,6 +176,7 @@ impl<'a> Attempt<'a> {
 
     fn settle(&mut self, index: usize) {
         self.settled.insert(index);
+        self.charged.remove(&index);
         self.has_news = true;
     }
 
@@ -172,13 +186,17 @@ impl<'a> Attempt<'a> {
 
     /// Records the settled parts. Returns `false` if there is nothing to record.
     fn save(&mut self) -> bool {
-        let key = self.key.take().filter(|_| self.has_news);
-        let Some((history, key)) = self.shared.history.as_ref().zip(key) else {
+        // Without news, the earlier record is renewed, so that it lasts as long as the retries. It keeps its version,
+        // so that it cannot replace the news of a concurrent attempt.
+        let version = self.version.checked_sub(u32::from(!self.has_news));
+        let (Some(history), Some(key), Some(version)) =
+            (&self.shared.history, self.key.take(), version)
+        else {
             return false;
         };
         let mut settled = self.settled.clone();
         settled.set_outcome(self.outcome());
-        history.record_settled_parts(key, self.version, &self.client, settled);
+        history.record_settled_parts(key, version, &self.client, settled);
         true
     }
 }
@@ -186,5 +204,9 @@ impl<'a> Attempt<'a> {
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         self.save();
+        // Otherwise retries would use up the tenants' rates, and the parts would then be discarded.
+        for (tenant, bytes) in self.charged.values() {
+            self.distributor.limits.refund(tenant, *bytes);
+        }
     }
 }

@@ -56,13 +56,17 @@ impl PushSpans for Generators {
 
 impl Setup {
     fn new(config: &TenantSourceConfig, budget: MemoryBudget) -> Self {
-        let overrides = Overrides::fixed(TenantConfig::default());
+        Self::with(config, budget, TenantConfig::default())
+    }
+
+    fn with(config: &TenantSourceConfig, budget: MemoryBudget, tenants: TenantConfig) -> Self {
+        let overrides = Overrides::fixed(tenants);
         let limits = Limits::new(overrides, budget.clone(), &DistributorConfig::default());
         let metrics = DistributorMetrics::register(&mut new_metrics_registry());
         let generators = Generators::default();
         Self {
             distributor: Distributor::new(generators.clone(), metrics, limits),
-            shared: SharedRequests::new(config, Some(PushHistory::default()), |_| false).unwrap(),
+            shared: SharedRequests::new(config, Some(PushHistory::default()), by_name).unwrap(),
             generators,
             budget,
         }
@@ -100,6 +104,15 @@ impl Setup {
         let seen = self.generators.0.lock();
         seen.applied.iter().map(|(id, _)| id.clone()).collect()
     }
+}
+
+fn by_name(tenants: &[&TenantId]) -> Vec<Existence> {
+    let existence = |tenant: &&TenantId| match tenant.as_str() {
+        name if name.starts_with("known") => Existence::Known,
+        name if name.starts_with("probable") => Existence::Probable,
+        _ => Existence::Unknown,
+    };
+    tenants.iter().map(existence).collect()
 }
 
 fn request_with(spans: usize, tenants: impl IntoIterator<Item = impl Into<String>>) -> Bytes {
@@ -146,6 +159,81 @@ async fn retry_after_a_disconnect_skips_the_parts_that_had_ended() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn record_lasts_as_long_as_the_retries() {
+    let setup = Setup::unlimited();
+    let request = request_with(1, ["a", "heavy"]);
+    let heavy = TenantId::parse("heavy").unwrap();
+    setup.budget.set_rejection_rates(&[(heavy, 1.0)]);
+    for _ in 0..3 {
+        setup.push(&request).await.unwrap_err();
+        sleep(Duration::from_mins(6)).await;
+    }
+    setup.budget.set_rejection_rates(&[]);
+    for _ in 0..2 {
+        setup.push(&request).await.unwrap();
+        assert_eq!(setup.applied(), ["a", "heavy"]);
+        sleep(Duration::from_mins(6)).await;
+    }
+    // Successful repeats do not renew it.
+    setup.push(&request).await.unwrap();
+    assert_eq!(setup.applied().len(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn disconnect_refunds_only_the_parts_that_had_not_ended() {
+    let mut tenants = TenantConfig::default();
+    tenants.ingestion.rate_limit_bytes = 1;
+    tenants.ingestion.burst_size_bytes = request_with(150, ["a"]).len() as u64;
+    let setup = Setup::with(&by_attribute(), MemoryBudget::unlimited(), tenants);
+    let request = request_with(100, ["a", "slow"]);
+    assert!(timeout(SLOW / 2, setup.push(&request)).await.is_err());
+    assert_eq!(setup.push(&request).await.unwrap().rejected_spans, 0);
+    let next = setup.push(&request_with(101, ["a", "slow"])).await;
+    assert_eq!(next.unwrap().rejected_spans, 202);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tenants_that_only_probably_exist_have_limits() {
+    let mut config = by_attribute();
+    (
+        config.max_tenants_per_request,
+        config.max_new_tenants_per_minute,
+    ) = (2, 0);
+    let setup = Setup::new(&config, MemoryBudget::unlimited());
+    for (tenants, discards) in [
+        (
+            vec!["probable1", "probable2", "known1"],
+            "too_many_tenants: 1 spans of probable2 (",
+        ),
+        (
+            vec!["new", "probable3", "probable1"],
+            "too_many_tenants: 1 spans of new (",
+        ),
+        (
+            vec!["probable4", "known2"],
+            "too_many_new_tenants: 1 spans of probable4 (",
+        ),
+    ] {
+        let outcome = setup.push(&request_with(1, tenants)).await.unwrap();
+        assert!(outcome.message.starts_with(discards), "{outcome:?}");
+        assert_eq!(outcome.rejected_spans, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn part_that_is_broken_before_its_first_span_is_reported() {
+    let setup = Setup::unlimited();
+    let mut broken = resource_with(vec![("ns", Value::StringValue("b".into()))], 0).encode_to_vec();
+    broken.extend([0x12, 2, 0x12, 0x7f]);
+    let mut request = [request_with(1, ["a"]), request_with(0, ["empty"])].concat();
+    encoding::protobuf::put_field(&mut request, 1, &broken);
+    let outcome = setup.push(&request.into()).await.unwrap();
+    let expected = "malformed: 0 spans of b (";
+    assert!(outcome.message.starts_with(expected), "{outcome:?}");
+    assert_eq!(setup.applied(), ["a"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn part_without_memory_asks_for_a_retry_of_only_itself() {
     let setup = Setup::unlimited();
     let request = request_with(1, ["a", "heavy", "b"]);
@@ -169,10 +257,12 @@ async fn request_above_the_memory_budget_advances_with_each_retry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn split_of_many_short_resources_needs_memory() {
+async fn split_needs_memory_for_many_tenants_and_little_for_empty_resources() {
     let setup = Setup::new(&by_attribute(), MemoryBudget::new(100_000));
     let other = setup.budget.reserve(&TenantId::single(), 1).unwrap();
-    let request = Bytes::from([0x0a, 0].repeat(1_000));
+    let empty = Bytes::from([0x0a, 0].repeat(1_000));
+    setup.push(&empty).await.unwrap();
+    let request = request_with(0, numbered("t", 1_000));
     let error = setup.push(&request).await.unwrap_err();
     assert_eq!(error.discard_reason(), DiscardReason::Overloaded);
     drop(other);
@@ -231,11 +321,13 @@ async fn many_discarded_names_give_a_short_message_and_no_series() {
 fn new_tenants_are_admitted_at_their_rate_for_a_minute() {
     let mut config = by_attribute();
     config.max_new_tenants_per_minute = 4;
-    let shared = SharedRequests::new(&config, None, |_| false).unwrap();
+    let shared = SharedRequests::new(&config, None, by_name).unwrap();
     let start = Instant::now();
     let admitted_after = |seconds| {
         let now = start + Duration::from_secs(seconds);
-        (0..10).filter(|_| shared.admits_new_tenant(now)).count()
+        (0..10)
+            .filter(|_| shared.admits(Existence::Unknown, now))
+            .count()
     };
     assert_eq!([0, 14, 31, 600].map(admitted_after), [4, 0, 2, 4]);
 }

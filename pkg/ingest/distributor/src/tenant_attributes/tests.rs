@@ -109,7 +109,9 @@ proptest! {
         }
         let count = |request: &[u8]| Request::new(request).resource_spans().count();
         if let Ok(parts) = attributes().split(&request) {
-            prop_assert!(parts.iter().map(Part::count_spans).sum::<u64>() < request.len() as u64);
+            if let Ok(checked) = otlp::validate::check(&request) {
+                prop_assert_eq!(parts.iter().map(Part::count_spans).sum::<u64>(), checked.spans);
+            }
             let copied: usize = parts.iter().map(|part| count(&part.to_request())).sum();
             prop_assert_eq!(copied, count(&request));
         }

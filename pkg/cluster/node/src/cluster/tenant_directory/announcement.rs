@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use distributor::Existence;
 use model::TenantId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -21,6 +22,9 @@ const HASHES: u64 = 8;
 
 /// The shortest filter with tenants, in characters. Shorter ones have more false positives.
 const MIN_CHARS: usize = 32;
+
+/// The longest filter of series, in characters. Above 1,228 tenants its false positives rise, up to 9 %.
+const MAX_SERIES_CHARS: usize = 6 << 10;
 
 /// A kind of data that a node has of a tenant. The number is the position of its filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +55,7 @@ impl Announcement {
         // Each change goes to all nodes, and a value must fit one message of gossip.
         match kind {
             DataKind::Spans => self.spans = filter(tenants, 12 << 10),
-            DataKind::Series => self.series = filter(tenants, 6 << 10),
+            DataKind::Series => self.series = filter(tenants, MAX_SERIES_CHARS),
             DataKind::Requests => self.requests = filter(tenants, 2 << 10),
         }
     }
@@ -74,20 +78,40 @@ pub(super) fn may_have(announcement: &str, kind: DataKind, tenant: &TenantId) ->
     match announcement.split(',').nth(kind as usize) {
         None => true,
         Some("") => announcement.is_empty(),
-        Some(filter) => bits(tenant, filter.len()).all(|(index, bit)| {
-            let value = filter
-                .as_bytes()
-                .get(index)
-                .map(|byte| byte.wrapping_sub(ZERO));
-            value.is_none_or(|value| value >> BITS_PER_CHAR != 0 || value & bit != 0)
-        }),
+        Some(filter) => contains(filter, tenant),
     }
 }
 
-/// Returns whether an announcement has a filter that contains a tenant, and does not contain every other one.
-pub(super) fn names(announcement: &str, kind: DataKind, tenant: &TenantId) -> bool {
-    let filter = announcement.split(',').nth(kind as usize);
-    !matches!(filter, None | Some("" | FULL)) && may_have(announcement, kind, tenant)
+/// Returns for each tenant the best evidence of its series. A filter that contains every tenant is none.
+pub(super) fn find_series<'a>(
+    announcements: impl Iterator<Item = &'a str>,
+    tenants: &[&TenantId],
+) -> Vec<Existence> {
+    let mut found = vec![Existence::Unknown; tenants.len()];
+    let filters = announcements.filter_map(|text| text.split(',').nth(DataKind::Series as usize));
+    for filter in filters.filter(|filter| !matches!(*filter, "" | FULL)) {
+        let evidence = match filter.len() < MAX_SERIES_CHARS {
+            true => Existence::Known,
+            false => Existence::Probable,
+        };
+        for (best, tenant) in found.iter_mut().zip(tenants) {
+            if *best < evidence && contains(filter, tenant) {
+                *best = evidence;
+            }
+        }
+    }
+    found
+}
+
+/// Returns whether a filter, which must not be empty, has all bits of a tenant. Unreadable bits count as set.
+fn contains(filter: &str, tenant: &TenantId) -> bool {
+    bits(tenant, filter.len()).all(|(index, bit)| {
+        let value = filter
+            .as_bytes()
+            .get(index)
+            .map(|byte| byte.wrapping_sub(ZERO));
+        value.is_none_or(|value| value >> BITS_PER_CHAR != 0 || value & bit != 0)
+    })
 }
 
 fn filter<'a>(tenants: impl ExactSizeIterator<Item = &'a TenantId>, max_chars: usize) -> String {
@@ -144,12 +168,21 @@ mod tests {
     }
 
     #[test]
-    fn only_a_filter_that_excludes_others_names_a_tenant() {
-        let all = tenants(20_000);
-        let is_named = |text: &str| names(text, DataKind::Spans, &all[0]);
-        assert!(is_named(&with_spans(&all[..2])));
-        for text in [&*with_spans(&all[1..3]), &with_spans(&all), "", ",,"] {
-            assert!(!is_named(text), "{text}");
+    fn only_a_filter_with_few_false_positives_shows_that_a_tenant_exists() {
+        let all = tenants(7_000);
+        for (name, ranges, expected) in [
+            ("sparse", [0..1_228, 0..0], Existence::Known),
+            ("crowded", [0..1_229, 1..3], Existence::Probable),
+            ("both", [0..2, 0..5_000], Existence::Known),
+            ("full", [0..7_000, 1..3], Existence::Unknown),
+        ] {
+            let texts = ranges.map(|range| {
+                let mut announcement = Announcement::default();
+                announcement.set(DataKind::Series, all[range].iter());
+                announcement.encode(false)
+            });
+            let texts = texts.iter().map(|text| &**text).chain([""]);
+            assert_eq!(find_series(texts, &[&all[0]]), [expected], "{name}");
         }
     }
 
