@@ -4,6 +4,7 @@
 //! run a command. Then the request gets its response or an error, or the command is killed. The test keeps all
 //! states of the model that agree with the server, as a checker of linearizability does: a command that fails may
 //! have made any of its writes, and one that exits with 0 must have made all.
+//! The model lets a rollout go on after an undo. `two_admins.rs` tests that it stops.
 
 mod commands;
 mod model;

@@ -107,6 +107,25 @@ async fn invalid_settings_of_one_tenant_cause_no_retry() -> anyhow::Result<()> {
     spanmill.check_scraped(&[("a", 1)]).await
 }
 
+/// The record of the plan of all tenants is damaged, so no tenant would gain from a discard.
+#[tokio::test]
+async fn invalid_settings_of_all_tenants_cause_a_retry() -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let port = spanmill_integration::ports::Port::reserve()?;
+    let unused = port.address().to_string();
+    let config = settings(directory.path(), &unused, &unused)?;
+    let tenants = "plans: {pro: {}}\noverrides: {'*': {plan: pro}}";
+    std::fs::write(directory.path().join("runtime.yaml"), tenants)?;
+    let key = model::TenantId::parse_key("plan:pro").unwrap().directory();
+    let record = directory.path().join("store").join(key);
+    std::fs::create_dir_all(&record)?;
+    std::fs::write(record.join("operator.json"), "{")?;
+    let spanmill = builder().config(&config).start().await?;
+    let response = post(&spanmill.otlp_http(), &mixed(&[("a", 1)]), None).await?;
+    assert_eq!(response.status, 503);
+    Ok(())
+}
+
 #[test]
 fn at_another_distributor() -> anyhow::Result<()> {
     Network::run(async |mut network| {

@@ -47,7 +47,7 @@ pub struct DistributorConfig {
     /// Delay before a retry that clients are told when their tenant is above its rate limit. 0s
     /// means the time until the request fits, at most a minute. Clients are told only if
     /// `ingestion.retry_info_enabled` of the tenant is true, and by the HTTP header `Retry-After`
-    /// only from 10s. Default: 0s.
+    /// only from 3s. Default: 0s.
     #[serde(with = "settings::duration")]
     #[schemars(with = "settings::duration::Text")]
     pub retry_after_on_resource_exhausted: Duration,

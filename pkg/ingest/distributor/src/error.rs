@@ -240,8 +240,10 @@ impl ReceiveError {
     }
 
     /// Returns whether one tenant's part of a request is discarded for this error. Otherwise the client retries.
-    pub(crate) fn is_final_for_part(&self) -> bool {
+    pub(crate) fn is_final_for_part(&self, are_defaults_usable: impl FnOnce() -> bool) -> bool {
         match self {
+            // Only an operator can repair a tenant's settings, and the client's other tenants must not wait for that.
+            Self::Forward(ForwardError::Unsettled { .. }) => are_defaults_usable(),
             Self::Push(PushError::Incomplete {
                 is_rest_malformed, ..
             }) => *is_rest_malformed,
@@ -250,13 +252,13 @@ impl ReceiveError {
             | Self::Part { .. }
             | Self::Forward(ForwardError::Unavailable { .. })
             | Self::Push(PushError::Unavailable { .. }) => false,
-            // A retry would make all tenants of the client wait for the rate of one, or for a repair of its settings.
+            // A retry would make all tenants of the client wait for the rate of one.
             Self::Limit(_)
             | Self::Tenant(_)
             | Self::Malformed { .. }
             | Self::MalformedJson { .. }
             | Self::NotConverted { .. }
-            | Self::Forward(ForwardError::Rejected { .. } | ForwardError::Unsettled { .. })
+            | Self::Forward(ForwardError::Rejected { .. })
             | Self::Push(PushError::Malformed { .. })
             | Self::UnsupportedMediaType { .. }
             | Self::MethodNotAllowed

@@ -131,6 +131,11 @@ impl Limits {
         self.0.overrides.for_tenant(tenant)
     }
 
+    /// Returns whether the forwarders of a tenant are known.
+    pub(crate) fn are_destinations_known(&self, tenant: &TenantId) -> bool {
+        self.0.overrides.are_destinations_known(tenant)
+    }
+
     /// Returns the memory that requests in flight share.
     pub(crate) fn budget(&self) -> &MemoryBudget {
         &self.0.budget

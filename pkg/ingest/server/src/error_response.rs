@@ -36,13 +36,14 @@ pub struct ErrorResponse {
     pub bad_field: Option<(String, String)>,
 }
 
-/// The shortest delay that `Retry-After` names: the default timeout of OTLP exporters.
+/// The shortest delay that `Retry-After` names.
 ///
 /// The SDKs for Python, JavaScript and Java make five or six attempts, and use the header in place
-/// of their exponential back-off, so a short delay uses up their attempts sooner. No client shortens
+/// of their exponential back-off, so a shorter delay uses up their attempts sooner. Without the
+/// header, their attempts end after 7 or 8 s, which can be too early for a longer delay. No client shortens
 /// its back-off for a `RetryInfo`, so that has every delay. The measurements are in
 /// `docs/operators/receivers.md`.
-const MIN_RETRY_AFTER_HEADER: Duration = Duration::from_secs(10);
+const MIN_RETRY_AFTER_HEADER: Duration = Duration::from_secs(3);
 
 const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";
 const BAD_REQUEST: &str = "type.googleapis.com/google.rpc.BadRequest";
@@ -260,7 +261,7 @@ mod tests {
 
     #[test]
     fn header_names_only_a_long_delay() {
-        for (millis, want) in [(1_000, None), (9_999, None), (10_000, Some("10"))] {
+        for (millis, want) in [(1_000, None), (2_999, None), (3_000, Some("3"))] {
             let failure = overloaded().retry_after(Duration::from_millis(millis));
             let response = failure.to_http(StatusCode::TOO_MANY_REQUESTS, MediaType::Protobuf);
             let header = response.headers().get(header::RETRY_AFTER);

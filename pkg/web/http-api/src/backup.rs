@@ -284,7 +284,7 @@ async fn restore(
     let known = deletion.tombstone(tenant).await.map_err(unavailable)?;
     let author = origin.attribution("Restored from a backup, without tokens.")?;
     let make_plan = || {
-        let (layer, id, restorer) = (api.layer.clone(), tenant.clone(), author.clone());
+        let (layer, id, restorer) = (api.layer_for_change(), tenant.clone(), author.clone());
         let part = part.clone();
         let work = Box::pin(async move {
             layer
@@ -311,6 +311,7 @@ async fn restore(
     }
     // Completing the deletion on this node can have removed the record of an interrupted restore.
     let mut plan = make_plan().await??;
+    query.check_settings(&plan.response)?;
     // The record comes first, so that no span arrives without the tenant's suspension, limits and destinations.
     api.layer.import(tenant, &plan, &author).await?;
     if let Some(command) = command {

@@ -130,7 +130,8 @@ impl<'a> Attempt<'a> {
         };
         let cause = Cause::of(&error);
         distributor.record_rejection(self.receiver, Some(&part.tenant), &cause);
-        if error.is_final_for_part() {
+        // The client's id has no settings of its own.
+        if error.is_final_for_part(|| distributor.limits.are_destinations_known(&self.client)) {
             self.settle(part.index);
             let applied = match error {
                 ReceiveError::Push(PushError::Incomplete { applied_spans, .. }) => applied_spans,

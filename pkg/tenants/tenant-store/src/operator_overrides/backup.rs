@@ -165,6 +165,8 @@ impl OperatorOverrides {
             let why = "this tenant was not deleted after the backup; if it is missing, use \"spanmillctl backup import\"";
             return Err(invalid("", why));
         }
+        let selected = Vec::from_iter(backup.settings.selected_plans());
+        Box::pin(self.catch_up_with_plans(tenant, selected)).await?;
         let loaded = self.records.load(tenant).await?;
         let mut plan = ImportPlan {
             is_urgent: true,

@@ -549,3 +549,31 @@ async fn change_that_would_not_have_its_effect_on_a_plan_fails() {
     let warnings = process.change_plan(deletion()).await.unwrap().warnings;
     assert!(warnings.concat().contains("so it stays"), "{warnings:?}");
 }
+
+#[tokio::test]
+async fn restore_is_checked_with_the_plan_that_another_node_has_just_changed() {
+    let storage = tempfile::tempdir().unwrap();
+    let stale = start(storage.path(), NO_PLANS).await;
+    stale.create_plan(limit(100)).await.unwrap();
+    stale.select("pro").await;
+    let destination = OperatorChange::Patch(request(&to("https://theirs"), None));
+    stale.change(destination).await.unwrap();
+    let part = api::backup::BackupPart {
+        content: stale.api.export(&acme()).await.unwrap(),
+        ..Default::default()
+    };
+    stale.layers.delete_tenant(&acme()).await.unwrap();
+    let other = start(storage.path(), NO_PLANS).await;
+    let secret = headers(json!({"Authorization": {"secret": "key"}}));
+    other.patch_plan(secret, None).await.unwrap();
+    let known = crate::Tombstone {
+        deleted_ms: 7,
+        allowed_ms: 0,
+    };
+    let (tenant, author) = (acme(), Attribution::default());
+    let plan = stale
+        .api
+        .plan_restore(&tenant, &part, known, false, &author);
+    let invalid = format!("{:?}", plan.await.unwrap().response.invalid_settings);
+    assert!(invalid.contains("Authorization from the plan"), "{invalid}");
+}
