@@ -7,12 +7,13 @@ use spanmill_app::{Options, check};
 
 /// Top-level keys of configurations for other programs: Prometheus, its adapter for Kubernetes, the
 /// OpenTelemetry Collector, Jaeger, Grafana Agent and kustomize.
-const OTHER_PROGRAMS: [&str; 11] = [
+const OTHER_PROGRAMS: [&str; 12] = [
     "apiVersion",
     "exporters",
     "extensions",
     "global",
     "groups",
+    "receivers",
     "rule_files",
     "rules",
     "scrape_configs",
