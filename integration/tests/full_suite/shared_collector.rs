@@ -139,11 +139,12 @@ async fn in_prometheus(prometheus: &Prometheus) -> anyhow::Result<Counts> {
 async fn in_usage(node: &Node) -> anyhow::Result<Counts> {
     let report = text_of(client().get(node.admin("/api/v1/usage"))).await?;
     let report: Value = serde_json::from_str(&report)?;
-    let rows = report["tenants"].as_array().into_iter().flatten();
+    let rows = report.get("tenants").and_then(Value::as_array);
+    let rows = rows.into_iter().flatten();
     rows.map(|row| {
         Some((
             row["tenant"].as_str()?.to_owned(),
-            row["usage"]["spans"].as_u64()?,
+            row.pointer("/usage/spans")?.as_u64()?,
         ))
     })
     .collect::<Option<_>>()

@@ -6,6 +6,11 @@
 //! have made any of its writes, and one that exits with 0 must have made all.
 //! The model lets a rollout go on after an undo. `two_admins.rs` tests that it stops.
 
+#![expect(
+    clippy::print_stdout,
+    reason = "a failure shows the commands that led to it"
+)]
+
 mod commands;
 mod model;
 
@@ -145,7 +150,8 @@ impl Run {
         };
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}", listener.local_addr()?);
-        let proxy = tokio::spawn(axum::serve(listener, Router::new().fallback(hold)).into_future());
+        let mut proxy = tokio::task::JoinSet::new();
+        proxy.spawn(axum::serve(listener, Router::new().fallback(hold)).into_future());
         let mut exit = Box::pin(self.spawn(command, &url)?.wait_with_output());
         self.change_states(|(world, _)| Some((world.clone(), command.writes(world))));
         let output = loop {
@@ -185,7 +191,7 @@ impl Run {
             }));
         };
         drop(exit);
-        proxy.abort();
+        proxy.abort_all();
         let is_success = output.as_ref().is_some_and(report);
         if planned.is_some() {
             let states = std::mem::take(&mut self.states).into_iter();
