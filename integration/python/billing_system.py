@@ -91,10 +91,13 @@ def upgrade():
     assert call("get_tenant", sender="acme").plan == "pro"
     # The client has to parse each response, and empty lists would prove nothing.
     wait_for(lambda: bool(call("get_service_map").edges), True)
-    for methods in DESCRIPTION.json()["paths"].values():
+    call("create_plan", plan="team", body={"settings": {"metrics_generator": {"max_active_series": 900}}})
+    for path, methods in DESCRIPTION.json()["paths"].items():
         if "get" in methods:
             operation = re.sub("([A-Z])", r"_\1", methods["get"]["operationId"]).lower()
             arguments = {"name": "cart"} if operation in ("get_service", "inspect_service") else {}
+            if "{plan}" in path:
+                arguments = {"plan": "team"}
             if operation == "export_backup_part":
                 arguments = {"name": call("list_backup_parts", url=ADMIN).parts[0]}
             call(operation, url=ADMIN, **arguments)
