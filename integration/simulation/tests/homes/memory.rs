@@ -58,7 +58,7 @@ impl Model {
             let bytes = entry.try_read(|entry| {
                 let machine = entry.machine;
                 let own = machine.largest_state_bytes() as u64 * u64::from(machine.is_home());
-                let round = (own + series(&tenant)) * u64::from(machine.has_round());
+                let round = (own + series(&tenant)) * u64::from(machine.has_round_with_data());
                 // A new home shares its first state with the copy or the final state that it has continued.
                 own.max(machine.copy_bytes() as u64) + round
             });
@@ -257,6 +257,12 @@ fn no_generator_is_killed_whatever_happens_to_another() {
     let run = |seed| restart(seed, false).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     let rejected: u64 = seeds().step_by(15).map(run).sum();
     assert!(rejected > 0, "no tenant had to wait");
+}
+
+/// With this seed, a new epoch makes five homes on one generator repeat their marks at once.
+#[test]
+fn rounds_that_only_repeat_a_mark_take_no_memory() -> Result<(), String> {
+    restart(62_406_162, false).map(drop)
 }
 
 #[test]

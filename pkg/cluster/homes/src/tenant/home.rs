@@ -130,6 +130,12 @@ impl Tenant {
         matches!(&self.role, Role::Home(home) if home.round.is_some())
     }
 
+    /// Returns whether the present round holds samples or a new state. Other rounds only repeat the last mark.
+    pub fn has_round_with_data(&self) -> bool {
+        let has_data = |round: &Round| round.has_samples || round.copy != Copying::Unneeded;
+        matches!(&self.role, Role::Home(home) if home.round.as_ref().is_some_and(has_data))
+    }
+
     /// Returns whether this generator is taking the tenant over.
     pub fn is_candidate(&self) -> bool {
         matches!(self.role, Role::Probing(_) | Role::Claiming(_))
