@@ -1,4 +1,4 @@
-//! What a tenant does with its own token through the API and `spanmillctl`: tokens, and the usage of earlier months.
+//! A tenant manages its tokens and reads the usage of earlier months, through the API and `spanmillctl`.
 
 use spanmill_integration::binaries::binary;
 use spanmill_integration::fake_clock::FakeClock;

@@ -47,7 +47,7 @@ type Response = (StatusCode, HeaderMap, Bytes);
 /// A request that waits in the proxy.
 struct Held(Method, Uri, HeaderMap, Bytes, oneshot::Sender<Response>);
 
-/// What happens to one request of a command.
+/// The fault that the proxy injects into one request of a command.
 #[derive(Debug)]
 struct Interruption {
     /// The number of requests before it.
@@ -66,7 +66,7 @@ enum End {
     Kill,
 }
 
-/// What the API shows of a tenant or a plan.
+/// The state of a tenant or a plan, as the API reports it.
 #[derive(Debug, PartialEq, Eq)]
 struct Shown {
     settings: Settings,

@@ -55,12 +55,12 @@ pub(super) enum Edit {
 pub(super) enum Write {
     /// An edit, with its name.
     Edit(Edit, Option<String>),
-    /// The same in a rollout, which leaves deleted tenants alone.
+    /// A named edit by a rollout, which skips deleted tenants.
     RollOut(Edit, String),
     Undo(String),
     /// A creation by a file.
     Create(Settings, Option<String>),
-    /// The same by a command, which can be repeated.
+    /// A creation by `plans create`, which can be repeated.
     CreatePlan(Settings, String),
     Suspend(bool),
     Delete(Option<String>),

@@ -16,7 +16,7 @@ const COMPARED_MONTHS: usize = 2;
 pub struct Losses<'a> {
     /// The tenants that the later one neither has nor has as deleted.
     pub tenants: Vec<&'a str>,
-    /// The same for plans.
+    /// The plans that the later backup neither has nor has as deleted.
     pub plans: Vec<&'a str>,
     /// The names of the parts of tenants and plans in which it lacks changes.
     pub histories: Vec<&'a str>,

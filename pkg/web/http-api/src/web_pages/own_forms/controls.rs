@@ -30,7 +30,7 @@ pub(super) struct Settings {
     own: Option<Value>,
     in_force: Vec<ExplainedSetting>,
     config: Arc<TenantConfig>,
-    /// The same without the tenant's own settings.
+    /// The values that would be in force without the tenant's own settings.
     of_plan: Vec<ExplainedSetting>,
     plan_config: Arc<TenantConfig>,
 }

@@ -42,9 +42,9 @@ pub struct Control {
 /// The attributes that a setting reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Those of spans and resources.
+    /// Attributes of spans and resources.
     Any,
-    /// Only those of resources.
+    /// Only attributes of resources.
     Resource,
 }
 
