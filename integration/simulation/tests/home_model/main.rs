@@ -10,6 +10,7 @@ mod inviter;
 mod node;
 mod search;
 mod steps;
+mod voter_sets;
 
 use self::cluster::Action::{
     self, Believe, Collect, Crash, Drain, DrainWithCut, Kill, Learn, NewEpoch, Push, Restart, Tick,

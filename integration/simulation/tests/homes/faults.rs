@@ -305,6 +305,38 @@ impl Cluster {
         self.wait(4_000);
     }
 
+    /// Splits the cluster until the larger side has other voters. One of them then returns empty on the smaller side.
+    pub(super) fn lose_volume_in_split(&mut self) {
+        let (before, generators) = (self.running(), self.started());
+        let (minority, majority) = generators.split_at((generators.len() - 1) / 2);
+        let mover = self.pick(majority);
+        let roster = self.nodes[mover].directory.join("roster.json");
+        let old_roster = std::fs::read(&roster).unwrap();
+        let mut side = [minority, &DISTRIBUTORS[1..]].concat();
+        self.split(&side);
+        self.wait_between(14_000..18_000);
+        self.crash(mover, self.now_ms);
+        std::fs::remove_dir_all(&self.nodes[mover].directory).unwrap();
+        if self.options.bug == Some(Bug::OverlooksLostVolume) {
+            std::fs::create_dir(&self.nodes[mover].directory).unwrap();
+            std::fs::write(roster, old_roster).unwrap();
+        }
+        side.push(mover);
+        self.split(&side);
+        self.start(mover);
+        self.wait_between(80_000..90_000);
+        self.heal(&before);
+        self.wait(8_000);
+        self.demand_progress(6_000);
+    }
+
+    /// Separates some nodes from all others, in place of any other cuts.
+    pub(super) fn split(&mut self, side: &[usize]) {
+        let others: Vec<_> = (0..NODES).filter(|it| !side.contains(it)).collect();
+        self.cuts.clear();
+        side.iter().for_each(|it| self.cut(*it, CUTS[0], &others));
+    }
+
     /// Checks that the spans of distributor 0 reach the destination for some time.
     fn demand_progress(&mut self, duration_ms: u64) {
         self.entries = vec![0];

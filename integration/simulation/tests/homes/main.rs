@@ -100,6 +100,8 @@ enum Bug {
     ForgetsPositions,
     /// A crash loses the bounds for sample times.
     ForgetsSampleBounds,
+    /// A generator with a new volume takes itself for a voter that has never voted on the next roster.
+    OverlooksLostVolume,
 }
 
 impl Bug {
@@ -273,6 +275,14 @@ fn unchanged_state_is_not_copied_and_continues_whatever_happens() {
     let mut violations =
         (0..10).flat_map(|seed| simulate(Scenario::Quiet, 4 * seed, bug, false).violations);
     assert!(violations.any(|violation| violation.contains("out of order")));
+}
+
+#[test]
+fn lost_volume_allows_no_second_writer_whatever_happens() {
+    assert_eq!(failed_seeds(Scenario::LostVolume, 11), [0_u64; 0]);
+    let (scenario, bug) = (Scenario::LostVolume, Some(Bug::OverlooksLostVolume));
+    let mut violations = (0..5).flat_map(|seed| simulate(scenario, seed, bug, false).violations);
+    assert!(violations.any(|violation| violation.contains("falls")));
 }
 
 #[test]

@@ -51,6 +51,8 @@ pub(super) enum Scenario {
     RestartsInAnOutage,
     /// A home with undelivered samples fails while it stops.
     FailedStop,
+    /// In a split, a voter of the larger side loses its volume, and returns on the smaller side.
+    LostVolume,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -72,7 +74,11 @@ impl Scenario {
     fn may_reset(self) -> bool {
         matches!(
             self,
-            Self::BrokenMinority | Self::Chaos | Self::Blackout | Self::FailedStop
+            Self::BrokenMinority
+                | Self::Chaos
+                | Self::Blackout
+                | Self::FailedStop
+                | Self::LostVolume
         )
     }
 
@@ -92,7 +98,8 @@ impl Scenario {
             | Self::Chaos
             | Self::Blackout
             | Self::RestartsInAnOutage
-            | Self::FailedStop => u64::MAX,
+            | Self::FailedStop
+            | Self::LostVolume => u64::MAX,
         }
     }
 
@@ -158,6 +165,7 @@ pub(super) fn simulate(
     let mut cluster = Cluster::new(seed, options, directory.path());
     let generators = match scenario {
         Scenario::ZoneFailure => 4,
+        Scenario::LostVolume => 4 + variant % 2,
         // Two of these generators have no seat.
         _ if variant % 5 == 4 && scenario != Scenario::Replacements => 7,
         Scenario::Replacements
@@ -254,6 +262,7 @@ impl Cluster {
             Scenario::Imbalance => self.overload_home(),
             Scenario::RestartsInAnOutage => self.restart_in_an_outage(),
             Scenario::FailedStop => self.fail_during_stop(),
+            Scenario::LostVolume => self.lose_volume_in_split(),
         }
     }
 

@@ -125,6 +125,20 @@ impl Cluster {
         node.voting = Some(Voting::new(node.own.clone(), node.disk.clone(), clock_ms));
     }
 
+    /// Starts a process with an empty volume, in place of any that runs.
+    pub(crate) fn lose_volume(&mut self, index: usize) {
+        println!("{} ms: node {index} loses its volume", self.now_ms);
+        let node = &mut self.nodes[index];
+        (node.disk, node.phase, node.view) = (Stored::default(), Phase::Running, Arc::default());
+        self.start(index);
+    }
+
+    /// Returns whether no epoch had so few voters that this one may have chosen the next set alone.
+    pub(crate) fn never_decided_alone(&self, node: usize) -> bool {
+        let mut epochs = self.successors.values().map(|roster| &roster.current);
+        epochs.all(|it| it.voters.len() > 2 || !it.voters.contains_key(&self.nodes[node].own.id))
+    }
+
     pub(crate) fn cut(&mut self, one: usize, other: usize) {
         self.cuts.extend([(one, other), (other, one)]);
     }

@@ -39,6 +39,69 @@ fn each_epoch_has_one_successor_and_all_work_after_healing() {
 }
 
 #[test]
+fn each_epoch_has_one_successor_although_a_volume_is_lost() {
+    for seed in seeds(100) {
+        let mut cluster = Cluster::new(seed, 3 + seed as usize % 5);
+        let (unlucky, loss_step) = (cluster.voters(0)[seed as usize % 3], 5 + seed % 20);
+        for step in 0..30 {
+            if step == loss_step && cluster.never_decided_alone(unlucky) {
+                cluster.lose_volume(unlucky);
+            }
+            cluster.add_random_fault();
+            let pause_ms = cluster.random.random_range(0..3 * SECOND);
+            cluster.run(pause_ms);
+        }
+        cluster.heal();
+    }
+}
+
+#[test]
+fn voter_that_returns_empty_on_the_other_side_of_a_split_gives_it_no_quorum() {
+    for seed in seeds(20) {
+        let generators = 3 + seed as usize % 3;
+        let mut cluster = Cluster::new(seed, generators);
+        // With the mover, the minority has most voters, or half of them and all witnesses.
+        let mover = (generators - 1) / 2;
+        let in_majority = |node| (mover..generators).contains(&node);
+        let mut sides: Vec<_> = (0..cluster.nodes.len()).map(in_majority).collect();
+        // Two successors keep the majority working without the mover.
+        for _ in 0..2 {
+            cluster.join(true);
+        }
+        sides.extend([true; 2]);
+        cluster.split(&sides);
+        cluster.run(20 * SECOND);
+        sides[mover] = false;
+        cluster.split(&sides);
+        cluster.lose_volume(mover);
+        cluster.run(20 * SECOND);
+        let writes = (0..sides.len()).map(|node| cluster.can_write(node));
+        assert_eq!(writes.collect::<Vec<_>>(), sides);
+        cluster.heal();
+    }
+}
+
+#[test]
+fn voters_that_return_empty_continue_once_all_answer() {
+    for (seed, (generators, empty)) in seeds(12).zip([(2, 1), (3, 2), (5, 4)].into_iter().cycle()) {
+        let mut cluster = Cluster::new(seed, generators);
+        let origin = |cluster: &Cluster| cluster.nodes[0].view.roster.as_ref().unwrap().origin;
+        let before = origin(&cluster);
+        (0..empty).for_each(|node| cluster.lose_volume(node));
+        cluster.run(5 * SECOND);
+        cluster.assert_all_work();
+        assert_eq!(origin(&cluster), before);
+        // They count like any voter again.
+        if generators > 2 {
+            cluster.nodes[generators - 1].voting = None;
+            (0..empty).for_each(|node| cluster.start(node));
+            cluster.run(8 * SECOND);
+            assert!(cluster.can_write(0));
+        }
+    }
+}
+
+#[test]
 fn a_minority_with_new_generators_has_no_quorum_in_a_split_of_an_hour() {
     for seed in seeds(1) {
         let mut cluster = Cluster::new(seed, 3);

@@ -106,18 +106,26 @@ impl Roster {
 
     /// Returns whether these nodes can choose the next roster. Voters that an operator has `forgotten` do not count.
     ///
-    /// Any two such sets share a node, and each shares one with every quorum of the present epoch.
-    pub(crate) fn can_be_changed_by(&self, nodes: &Voters, forgotten: &[NodeId]) -> bool {
+    /// Any two such sets share a node, and each shares one with every quorum of the present epoch. That node must know
+    /// how it has voted. So a voter that `lacks_votes` counts only together with all others.
+    pub(crate) fn can_be_changed_by(
+        &self,
+        nodes: &Voters,
+        lacks_votes: impl Fn(&str) -> bool,
+        forgotten: &[NodeId],
+    ) -> bool {
         let mut voters = self.current.voters.clone();
         voters.retain(|id, _| !forgotten.contains(id));
-        let Some(first) = voters.keys().next() else {
+        let are_all = voters.keys().all(|id| nodes.contains_key(id));
+        let Some(first) = voters.keys().next().filter(|_| !are_all) else {
             return true;
         };
+        let counts = |id: &str| nodes.contains_key(id) && !lacks_votes(id);
         // Never `Equal`, so that this voter breaks the tie in either direction.
-        let has = |id: &NodeId| nodes.contains_key(id).cmp(&true).then(Ordering::Greater);
+        let has = |id: &NodeId| counts(id).cmp(&true).then(Ordering::Greater);
         let casting_vote = self.current.casting_vote.as_ref();
         // Voters keep these votes on disk, so their memory does not matter. Witnesses have no disk.
-        compare_with_half(&voters, |id, _| nodes.contains_key(id))
+        compare_with_half(&voters, |id, _| counts(id))
             .then_with(|| match casting_vote {
                 Some(id) if voters.contains_key(id) => has(id),
                 _ => {
@@ -175,10 +183,10 @@ mod tests {
                         let own = all.filter(|(_, bit)| split >> bit & 1 == side);
                         own.map(|(node, _)| node).collect::<Voters>()
                     });
-                    let changes = roster.can_be_changed_by(&one, &[]);
+                    let changes = roster.can_be_changed_by(&one, |_| false, &[]);
                     assert_ne!(
                         changes,
-                        roster.can_be_changed_by(&other, &[]),
+                        roster.can_be_changed_by(&other, |_| false, &[]),
                         "{roster:?} {one:?}"
                     );
                     let other_writes = roster.current.is_quorum(|id, _| other.contains_key(id));
@@ -212,7 +220,28 @@ mod tests {
     #[test]
     fn forgotten_voters_do_not_count() {
         let (roster, forgotten) = (roster(&["abc"]), ["a".to_owned(), "b".to_owned()]);
-        assert!(!roster.can_be_changed_by(&nodes("c"), &forgotten[..1]));
-        assert!(roster.can_be_changed_by(&nodes("c"), &forgotten));
+        assert!(!roster.can_be_changed_by(&nodes("c"), |_| false, &forgotten[..1]));
+        assert!(roster.can_be_changed_by(&nodes("c"), |_| false, &forgotten));
+    }
+
+    #[test]
+    fn voter_without_its_votes_counts_only_with_all_others() {
+        // Here a capital letter has lost its volume.
+        for (name, voters, answers, forgotten, want) in [
+            ("one of two", "ab", "Ab", "", true),
+            ("the first of two, alone", "ab", "A", "", false),
+            ("all three", "abc", "ABC", "", true),
+            ("beside a silent voter", "abc", "Ab", "", false),
+            ("beside a forgotten voter", "abc", "Ab", "c", true),
+            ("in a half", "abcd", "aB", "", false),
+            ("as the tie-break", "abcd", "Abc", "", false),
+            ("beside a majority", "abcde", "Abcd", "", true),
+        ] {
+            let (answers, forgotten) =
+                (nodes(answers), Vec::from_iter(nodes(forgotten).into_keys()));
+            let got =
+                roster(&[voters]).can_be_changed_by(&answers, |id| answers[id] == 1, &forgotten);
+            assert_eq!(got, want, "{name}");
+        }
     }
 }

@@ -11,6 +11,7 @@ mod seats;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Not;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ use crate::view::{Awaited, View};
 /// After each call, its owner must publish [`view`](Self::view) before it sends the heartbeats that the call has
 /// returned. Some are for this node itself. It writes [`take_changed`](Self::take_changed) to disk in the background,
 /// but before it answers a [motion](Heartbeat::has_motion), and before a planned stop.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Voting {
     own: Identity,
     stored: Stored,
@@ -67,9 +68,22 @@ pub struct Stored {
     acceptor: Acceptor,
     /// How far the fastest clock of a generator is ahead of this one, in milliseconds.
     clock_lead_ms: i64,
+    /// Whether an earlier process with this id may have cast votes that `acceptor` lacks, as on a lost volume. That
+    /// ends with a roster that names the memory of the running process, because no earlier one can have seen it.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    lacks_votes: bool,
 }
 
 impl Stored {
+    /// Notes that later votes may have been cast, which could not be stored.
+    #[must_use]
+    pub fn outdated(self) -> Self {
+        Self {
+            lacks_votes: true,
+            ..self
+        }
+    }
+
     /// Returns the present voters with their memories.
     fn voters(&self) -> impl Iterator<Item = (&NodeId, &u64)> {
         self.roster.iter().flat_map(|roster| &roster.current.voters)
@@ -113,6 +127,11 @@ impl Voting {
     /// Returns what must be on disk, if that has changed.
     pub fn take_changed(&mut self) -> Option<&Stored> {
         std::mem::take(&mut self.has_changed).then_some(&self.stored)
+    }
+
+    /// Returns what must be on disk.
+    pub fn stored(&self) -> &Stored {
+        &self.stored
     }
 
     /// Sets the time for the next call, also in milliseconds since the Unix epoch.
@@ -198,7 +217,7 @@ impl Voting {
                 .acceptor
                 .filter(|_| status.roster == self.roster_id())
             {
-                self.count_vote(by, status.memory, acceptor);
+                self.count_vote(status, acceptor);
             }
         }
         if has_news {
@@ -283,6 +302,10 @@ impl Voting {
             let voters = epoch.voters.keys().cloned().collect::<Vec<_>>().join(", ");
             tracing::info!(voters, "the voters of the cluster have changed");
         }
+        // Without a roster of this cluster, it cannot know whether it has voted in that epoch before.
+        let is_stranger = before.is_none_or(|before| before.origin != roster.origin);
+        self.stored.lacks_votes = (self.stored.lacks_votes || is_stranger)
+            && epoch.voters.get(&self.own.id) != Some(&self.own.memory);
         (self.stored.roster, self.stored.acceptor, self.has_changed) =
             (Some(roster), Acceptor::default(), true);
         (self.proposal, self.needs_change_since, self.epoch_since) = (None, None, self.now);
@@ -329,6 +352,7 @@ impl Voting {
             phase: self.gossip.phase,
             roster: self.roster_id(),
             is_sealed: self.stored.acceptor.is_sealed(),
+            lacks_votes: self.stored.lacks_votes && self.is_voter(&self.own.id),
             has_quorum,
             proven_epoch: self.gossip.proven_epoch,
             is_retiring: self.gossip.is_retiring,

@@ -30,12 +30,14 @@ pub(super) struct Motion {
 }
 
 /// An attempt of this node to get the next roster chosen.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Proposal {
     motion: Motion,
     /// The accepted roster with the highest ballot, or the wanted one with the lowest.
     best: (Ballot, Roster),
     agreed: Voters,
+    /// The nodes in `agreed` that may have lost earlier votes.
+    lacking_votes: BTreeSet<NodeId>,
     deadline: Duration,
 }
 
@@ -77,17 +79,33 @@ impl Voting {
         if self.stored.roster.is_none() {
             self.adopt(roster);
         } else {
-            self.highest_round = self.highest_round.max(self.stored.acceptor.promised.0) + 1;
-            let ballot = (self.highest_round, self.own.id.clone());
-            self.put_to_vote(
-                Motion {
-                    ballot,
-                    roster: None,
-                },
-                (Ballot::default(), roster),
-            );
+            self.begin_proposal(roster);
         }
         self.update_view();
+    }
+
+    /// Proposes a successor of the present roster at once, and returns the heartbeats to send. The model checker calls
+    /// this in place of [`tick`](Self::tick), because any roster at any time must be safe.
+    pub fn propose(&mut self, roster: Roster) -> Vec<(NodeId, Heartbeat)> {
+        self.begin_proposal(roster);
+        std::mem::take(&mut self.outbox)
+    }
+
+    fn begin_proposal(&mut self, roster: Roster) {
+        self.highest_round = self.highest_round.max(self.stored.acceptor.promised.0) + 1;
+        let motion = Motion {
+            ballot: (self.highest_round, self.proposer_name()),
+            roster: None,
+        };
+        self.put_to_vote(motion, (Ballot::default(), roster));
+    }
+
+    /// Returns the name in this node's ballots. Without its votes, it does not know which rounds it has used.
+    fn proposer_name(&self) -> String {
+        match self.stored.lacks_votes {
+            true => format!("{} {}", self.own.id, self.own.incarnation),
+            false => self.own.id.clone(),
+        }
     }
 
     fn put_to_vote(&mut self, motion: Motion, best: (Ballot, Roster)) {
@@ -108,6 +126,7 @@ impl Voting {
             motion,
             best,
             agreed: Voters::new(),
+            lacking_votes: BTreeSet::new(),
             deadline: self.now + PATIENCE + self.extra_patience,
         });
     }
@@ -125,11 +144,11 @@ impl Voting {
         acceptor.clone()
     }
 
-    pub(super) fn count_vote(&mut self, by: &str, memory: u64, votes: Acceptor) {
+    pub(super) fn count_vote(&mut self, by: &Status, votes: Acceptor) {
         // A rival that gets no answers retries at the same times as this node, and would win each tie. So its next
         // round counts as taken, too.
         let (round, proposer) = &votes.promised;
-        let taken = round.saturating_add(u64::from(*proposer != self.own.id));
+        let taken = round.saturating_add(u64::from(*proposer != self.proposer_name()));
         self.highest_round = self.highest_round.max(taken);
         let forgotten = self.forgotten_voters();
         let (Some(proposal), Some(roster)) = (&mut self.proposal, &self.stored.roster) else {
@@ -153,11 +172,15 @@ impl Voting {
             // It may have been chosen already.
             proposal.best = accepted;
         }
-        proposal.agreed.insert(by.to_owned(), memory);
+        proposal.agreed.insert(by.id.clone(), by.memory);
+        if by.lacks_votes {
+            proposal.lacking_votes.insert(by.id.clone());
+        }
         // Without its own promise on disk, the next process could use the same ballot for another roster.
         let owns_ballot =
             proposal.motion.roster.is_some() || proposal.agreed.contains_key(&self.own.id);
-        if !owns_ballot || !roster.can_be_changed_by(&proposal.agreed, &forgotten) {
+        let lacks_votes = |id: &str| proposal.lacking_votes.contains(id);
+        if !owns_ballot || !roster.can_be_changed_by(&proposal.agreed, lacks_votes, &forgotten) {
             return;
         }
         let best = proposal.best.clone();

@@ -58,6 +58,9 @@ pub(super) struct Status {
     /// The origin and the epoch of its roster.
     pub(super) roster: Option<(u64, u64)>,
     pub(super) is_sealed: bool,
+    /// Whether it is a voter that may have lost votes on the next roster. Versions up to 0.3.0 neither set nor read it.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) lacks_votes: bool,
     pub(super) has_quorum: bool,
     pub(super) proven_epoch: u64,
     /// Whether it stops for good, and so gives up its seat even without a successor.
@@ -75,7 +78,7 @@ pub(super) struct Status {
 }
 
 /// The connection to another generator.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Link {
     pub(super) status: Status,
     /// Whether that status says that it gets answers from this process.
@@ -105,6 +108,11 @@ impl Heartbeat {
     /// Returns whether it asks for a vote. That must be on disk before the answer leaves.
     pub fn has_motion(&self) -> bool {
         self.motion.is_some()
+    }
+
+    /// Removes the vote from the answer to a motion.
+    pub fn withhold_vote(&mut self) {
+        self.acceptor = None;
     }
 
     /// Returns whether its sender runs 0.1.0. Such a node must get no answer, or it could change the roster.

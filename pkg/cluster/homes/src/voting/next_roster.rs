@@ -44,7 +44,8 @@ impl Voting {
         let mut possible = self.reached(|_| true);
         // Distributors get no regular heartbeats, so only a proposal can show which witnesses answer.
         possible.extend(roster.witnesses.clone());
-        if !roster.can_be_changed_by(&possible, &forgotten) {
+        let lacks_votes = |id: &str| self.status_of(id).is_some_and(|it| it.lacks_votes);
+        if !roster.can_be_changed_by(&possible, lacks_votes, &forgotten) {
             return None;
         }
         let voters = self.next_voters(&current.voters, &forgotten);

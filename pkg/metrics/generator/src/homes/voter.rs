@@ -1,6 +1,8 @@
 //! Connects [`Voting`] to the ring, the disk and the log.
 
 mod files;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +18,7 @@ use model::{Clock, ClockState};
 use parking_lot::Mutex;
 use placement::{Member, MemberState, Role};
 
-use self::files::{Files, Votes};
+use self::files::{Files, RosterFile, Votes};
 use crate::throttle::Throttle;
 
 /// A generator as a voter, or a distributor as a witness. Clones share it.
@@ -49,7 +51,7 @@ struct Shared {
     /// `None` if the node is no generator.
     files: Option<Files>,
     /// Held while the roster is written, so that no older one replaces it.
-    flushing: Mutex<()>,
+    roster_file: Mutex<RosterFile>,
     saved_votes: Mutex<Votes>,
     /// The bounds for sample times, and whether they are kept on disk.
     bounds: Mutex<(SampleBounds, bool)>,
@@ -77,14 +79,16 @@ impl Voter {
     /// Starts with what a generator has stored in its data directory.
     pub fn open(mut own: Identity, directory: &Path, clock: Clock, now: Instant) -> Self {
         let files = own.is_generator.then(|| Files::new(directory, &own.id));
-        let stored = files
+        let stored = files.as_ref().and_then(Files::read_roster);
+        // With these votes and an earlier roster, it would vote in an epoch that has ended.
+        let saved = stored
             .as_ref()
-            .and_then(Files::read_roster)
-            .unwrap_or_default();
-        let saved = files.as_ref().and_then(Files::read_votes);
+            .and(files.as_ref())
+            .and_then(Files::read_votes);
+        let stored = stored.or_else(|| files.as_ref()?.read_outdated_roster());
         let (memory, votes) = saved.unwrap_or((own.memory, Votes::new()));
         own.memory = memory;
-        let mut voting = Voting::new(own, stored, clock.corrected_millis());
+        let mut voting = Voting::new(own, stored.unwrap_or_default(), clock.corrected_millis());
         let bounds = files.as_ref().and_then(Files::read_bounds);
         let (is_on_disk, mut bounds) = (bounds.is_some(), bounds.unwrap_or_default());
         voting.set_lost_marks(bounds.restart(memory));
@@ -106,7 +110,7 @@ impl Voter {
             observed: Mutex::default(),
             phase: Mutex::default(),
             is_retiring: AtomicBool::new(false),
-            flushing: Mutex::default(),
+            roster_file: Mutex::default(),
             proven_epoch: AtomicU64::new(0),
             health: Mutex::default(),
             throttle: Throttle::default(),
@@ -141,10 +145,10 @@ impl Voter {
     /// Answers a heartbeat. The caller passes those for this node itself here, too.
     pub fn answer(&self, heartbeat: Heartbeat, now: Instant) -> Heartbeat {
         let has_motion = heartbeat.has_motion();
-        let answer = self.step(now, |voting| voting.answer(heartbeat));
-        // A vote on the roster must survive a crash.
-        if has_motion {
-            self.flush();
+        let mut answer = self.step(now, |voting| voting.answer(heartbeat));
+        // After a crash, the next process must have this vote on the roster, or know that it lacks one.
+        if has_motion && self.write_roster() == RosterFile::Misleading {
+            answer.withhold_vote();
         }
         answer
     }
@@ -156,12 +160,21 @@ impl Voter {
 
     /// Writes the roster and the votes on the next one to disk, if they have changed. Call this every 100 ms.
     pub fn flush(&self) {
-        let Some(files) = &self.0.files else { return };
-        let _flushing = self.0.flushing.lock();
-        let changed = self.0.voting.lock().take_changed().cloned();
-        if let Some(stored) = changed {
-            files.write_roster(&stored);
+        self.write_roster();
+    }
+
+    fn write_roster(&self) -> RosterFile {
+        let mut file = self.0.roster_file.lock();
+        let Some(files) = &self.0.files else {
+            return *file;
+        };
+        let mut voting = self.0.voting.lock();
+        if voting.take_changed().is_some() || *file != RosterFile::Current {
+            let stored = voting.stored().clone();
+            drop(voting);
+            *file = files.write_roster(&stored);
         }
+        *file
     }
 
     /// Handles the result of a heartbeat, and returns further ones to send.
@@ -267,9 +280,9 @@ impl Voter {
 
     /// Saves the votes at a planned stop, so that the next process has the same memory.
     pub(super) fn save_votes(&self, votes: Votes) {
-        if let Some(files) = &self.0.files {
-            // With these votes and an earlier roster, the next process would vote in an epoch that has ended.
-            self.flush();
+        if let Some(files) = &self.0.files
+            && self.write_roster() == RosterFile::Current
+        {
             files.write_votes(self.view().own.memory, votes);
         }
     }

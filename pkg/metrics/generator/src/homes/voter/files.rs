@@ -15,12 +15,26 @@ use telemetry::{LogThrottle, error_chain};
 use crate::homes::SETTING_LOG_INTERVAL;
 
 const ROSTER: &str = "roster.json";
+/// The name of a roster that could not be replaced. It is shorter, so that the directory needs no more space.
+const OUTDATED_ROSTER: &str = "roster.old";
 const VOTES: &str = "votes.json";
 const BOUNDS: &str = "sample-bounds.json";
 const FORMAT: u32 = 1;
 
 /// The votes by tenant.
 pub(super) type Votes = BTreeMap<String, Vote>;
+
+/// The result of the last write of `roster.json`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum RosterFile {
+    /// It has all votes.
+    #[default]
+    Current,
+    /// The write has failed. The next process will know that it lacks votes.
+    SetAside,
+    /// The disk allows no change, so the next process would take earlier votes for the last ones.
+    Misleading,
+}
 
 /// The files of one generator.
 #[derive(Debug)]
@@ -56,15 +70,35 @@ impl Files {
         self.or_log(ROSTER, self.read(ROSTER))?
     }
 
-    pub(super) fn write_roster(&self, stored: &Stored) {
-        self.or_log(ROSTER, self.write(ROSTER, stored));
+    /// Returns the last roster that was written before a write failed.
+    pub(super) fn read_outdated_roster(&self) -> Option<Stored> {
+        let stored = self.or_log(OUTDATED_ROSTER, self.read(OUTDATED_ROSTER))?;
+        stored.map(Stored::outdated)
+    }
+
+    pub(super) fn write_roster(&self, stored: &Stored) -> RosterFile {
+        if self.or_log(ROSTER, self.write(ROSTER, stored)).is_some() {
+            self.remove(OUTDATED_ROSTER);
+            return RosterFile::Current;
+        }
+        let set_aside = self.or_log(ROSTER, self.set_roster_aside());
+        set_aside.map_or(RosterFile::Misleading, |()| RosterFile::SetAside)
+    }
+
+    /// Keeps the next process from taking the stored votes for complete. This works on a full disk.
+    fn set_roster_aside(&self) -> io::Result<()> {
+        let path = self.directory.join(ROSTER);
+        if fs::exists(&path)? {
+            fs::rename(&path, self.directory.join(OUTDATED_ROSTER))
+                .or_else(|_| fs::remove_file(&path))?;
+            durable_files::sync_parent(&path)?;
+        }
+        Ok(())
     }
 
     pub(super) fn remove_roster(&self) {
-        self.or_log(
-            ROSTER,
-            durable_files::remove_file(&self.directory.join(ROSTER)),
-        );
+        self.remove(OUTDATED_ROSTER);
+        self.remove(ROSTER);
     }
 
     /// Returns the memory and the votes of the previous process, if that stopped as planned.
@@ -78,10 +112,7 @@ impl Files {
     }
 
     pub(super) fn remove_votes(&self) {
-        self.or_log(
-            VOTES,
-            durable_files::remove_file(&self.directory.join(VOTES)),
-        );
+        self.remove(VOTES);
     }
 
     pub(super) fn read_bounds(&self) -> Option<SampleBounds> {
@@ -96,10 +127,11 @@ impl Files {
     }
 
     pub(super) fn remove_bounds(&self) {
-        self.or_log(
-            BOUNDS,
-            durable_files::remove_file(&self.directory.join(BOUNDS)),
-        );
+        self.remove(BOUNDS);
+    }
+
+    fn remove(&self, name: &str) {
+        self.or_log(name, durable_files::remove_file(&self.directory.join(name)));
     }
 
     /// Returns `None` if there is no file, or that of a node with another id.
@@ -161,7 +193,7 @@ mod tests {
                 let [read, written] =
                     [&from, &to].map(|directory| Files::new(directory.path(), "g-1"));
                 read.read_roster()
-                    .inspect(|stored| written.write_roster(stored));
+                    .inspect(|stored| _ = written.write_roster(stored));
                 read.read_bounds()
                     .inspect(|bounds| written.write_bounds(bounds));
                 if let Some((memory, votes)) = read.read_votes() {
