@@ -33,11 +33,33 @@ pub fn ring_page(response: &RingResponse) -> String {
     )
 }
 
+/// Returns a warning if the generators run in several zones, and the loss of one would take the majority.
+pub fn zone_warning(response: &RingResponse) -> Option<String> {
+    let mut voters_by_zone = BTreeMap::<&str, usize>::new();
+    for member in &response.members {
+        if matches!(&*member.role, "generator" | "all") && !member.zone.is_empty() {
+            *voters_by_zone.entry(&member.zone).or_default() +=
+                usize::from(response.voters.contains(&member.id));
+        }
+    }
+    let all = response.voters.len();
+    let (zone, voters) = voters_by_zone
+        .iter()
+        .find(|(_, voters)| 2 * **voters > all)?;
+    (voters_by_zone.len() > 1).then(|| {
+        format!(
+            "Zone {zone} has {voters} of the {all} voters, so the cluster has no majority if that zone fails. \
+             Spread the generators over three zones."
+        )
+    })
+}
+
 fn content(response: &RingResponse) -> Markup {
     html! {
         h1 { "Cluster" }
         div #problems role="status" data-live {
             @for problem in problems(response) { p.notice.bad { (problem) } }
+            @if let Some(warning) = zone_warning(response) { p.notice { bdi { (warning) } } }
         }
         div #members data-live {
             p.summary {
@@ -227,6 +249,43 @@ mod tests {
             load: 0.9,
             has_same_cluster_seed,
             ..MemberSummary::default()
+        }
+    }
+
+    #[test]
+    fn page_warns_if_one_of_several_zones_has_most_voters() {
+        // Each letter is the zone of a generator. Capital ones vote, and `-` is a voter that has stopped.
+        for (name, zones, want) in [
+            ("two of three", "AAB", Some("2 of the 3")),
+            ("three of five", "AAABBab", Some("3 of the 5")),
+            ("beside a stopped voter", "AA-b", Some("2 of the 3")),
+            ("one zone", "AAA", None),
+            ("three zones", "AABBCaaa", None),
+            ("half", "AABB", None),
+        ] {
+            let mut response = RingResponse::default();
+            for (number, zone) in zones.chars().enumerate() {
+                let id = number.to_string();
+                response
+                    .voters
+                    .extend((!zone.is_lowercase()).then(|| id.clone()));
+                response
+                    .members
+                    .extend((zone != '-').then(|| MemberSummary {
+                        role: "generator".to_owned(),
+                        zone: format!("<{}>", zone.to_lowercase()),
+                        ..member(&id, "active", true)
+                    }));
+            }
+            response.members.push(MemberSummary {
+                role: "distributor".to_owned(),
+                zone: "z".to_owned(),
+                ..member("d", "active", true)
+            });
+            let page = ring_page(&response);
+            let warning = page.split_once("Zone &lt;a&gt; has ");
+            let got = warning.and_then(|(_, rest)| Some(rest.split_once(" voters")?.0));
+            assert_eq!(got, want, "{name}");
         }
     }
 

@@ -17,6 +17,10 @@ pub(crate) fn items(ring: &RingResponse) -> Vec<AttentionItem> {
         .iter()
         .map(|text| item(text.clone(), 0.0))
         .collect();
+    items.extend(ui::cluster::zone_warning(ring).map(|text| AttentionItem {
+        kind: AttentionKind::SettingWarning,
+        ..item(text, 1.0)
+    }));
     if ring.has_duplicate_id {
         items.push(item(format!("two nodes have the id {}", ring.id), 1.0));
     }

@@ -318,3 +318,27 @@ fn delivery_is_unknown_while_a_node_that_may_have_samples_is_missing() {
         status.missing.push(api::tenants::MissingNode::default());
     }
 }
+
+#[test]
+fn zone_with_most_voters_is_a_warning_about_the_settings() {
+    let generator = |(id, zone): (&str, &str)| api::ring::MemberSummary {
+        id: id.to_owned(),
+        role: "all".to_owned(),
+        zone: zone.to_owned(),
+        has_same_cluster_seed: true,
+        ..Default::default()
+    };
+    let ring = api::ring::RingResponse {
+        members: [("1", "a"), ("2", "b"), ("3", "b")].map(generator).into(),
+        voters: ["1", "2", "3"].map(str::to_owned).into(),
+        ..Default::default()
+    };
+    let [item] = &node_rules::items(&ring)[..] else {
+        panic!("there is not one item");
+    };
+    assert_eq!(item.kind, AttentionKind::SettingWarning);
+    assert!(
+        item.text.starts_with("Zone b has 2 of the 3 voters"),
+        "{item:?}"
+    );
+}
