@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use generator::{HomeMetrics, limits};
 use model::{Push, TenantId, next_collection_ms};
+use overrides::TenantConfig;
 use placement::{MemberState, Shard, ShardSettings};
 use prost::Message as _;
 use proto::otlp::collector::ExportTraceServiceRequest;
@@ -16,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::Bug;
 use super::cpu::Cpu;
 use super::destination::{Destination, Spool};
+use super::fallback::Lack;
 use super::network::{InFlight, Traffic};
 use super::node::{COLLECTION_INTERVAL_MS, DEAD_MS, Node};
 use super::scraper::Scraper;
@@ -46,6 +48,8 @@ pub(super) struct Options {
     pub(super) pin: &'static str,
     /// The time after which a schedule removes an idle tenant; 0 for never.
     pub(super) retire_after: Duration,
+    /// Changes the settings of all tenants.
+    pub(super) configure: fn(&mut TenantConfig),
 }
 
 impl Default for Options {
@@ -59,6 +63,7 @@ impl Default for Options {
             zones: 1,
             pin: "",
             retire_after: Duration::ZERO,
+            configure: |_| (),
         }
     }
 }
@@ -93,6 +98,9 @@ pub(super) struct Cluster {
     pub(super) largest_copy_bytes: usize,
     pub(super) destination: Destination,
     pub(super) is_destination_down: bool,
+    /// The generators without a quorum, and whether they must write fallback series.
+    pub(super) lacks: BTreeMap<usize, Lack>,
+    pub(super) demands_fallback: bool,
     /// The first tenant has one generator, the second uses all.
     pub(super) tenants: [TenantId; 2],
     pub(super) is_sending: bool,
@@ -145,6 +153,8 @@ impl Cluster {
             largest_copy_bytes: 0,
             destination: Destination::default(),
             is_destination_down: false,
+            lacks: BTreeMap::new(),
+            demands_fallback: false,
             tenants: ["small", "large"]
                 .map(|name| TenantId::parse(&format!("{name}-{seed}")).unwrap()),
             is_sending: false,
@@ -240,6 +250,7 @@ impl Cluster {
             if self.now_ms.is_multiple_of(TICK_MS) {
                 self.gossip(60);
                 (0..self.nodes.len()).for_each(|number| self.tick(number));
+                self.watch_fallback();
                 self.push();
                 self.scrape();
             }
@@ -247,6 +258,7 @@ impl Cluster {
             self.record_splits();
             self.move_calls();
             self.record_splits();
+            self.watch_fallback();
             // The spools are read in any order.
             let first = self.random(0..self.nodes.len() as u64) as usize;
             for node in self.nodes[first..].iter().chain(&self.nodes[..first]) {
@@ -420,6 +432,7 @@ impl Cluster {
             let number = if uses_all { self.pick(&order) } else { first };
             let push = self.next_span(&tenant);
             let repeats = !uses_all && self.repeats && self.random(0..10) == 0;
+            self.note_accepted(number, &tenant);
             let tenants = self.nodes[number].accepting().unwrap().tenants();
             tenants.push(&push).unwrap().unwrap();
             let instance = tenants.get(&tenant).unwrap();

@@ -163,7 +163,10 @@ impl Outage {
 }
 
 fn run(seed: u64, bug: Option<DiskBug>) -> Vec<String> {
-    let mut outage = Outage::begin(seed);
+    crash_in(Outage::begin(seed), bug)
+}
+
+fn crash_in(mut outage: Outage, bug: Option<DiskBug>) -> Vec<String> {
     let (all, minority) = (outage.all.clone(), outage.minority.clone());
     // The counts must also survive a restart within the outage.
     match outage.cluster.random(0..4) {
@@ -223,6 +226,20 @@ fn crash_without_a_majority_loses_one_interval_whatever_happens() {
             .is_some()
     });
     assert_eq!(failed.collect::<Vec<_>>(), [0_u64; 0]);
+}
+
+#[test]
+fn crash_with_fallback_series_loses_one_interval_whatever_happens() {
+    for seed in seeds().step_by(6) {
+        let mut outage = Outage::begin(seed);
+        outage.cluster.demands_fallback = true;
+        while outage.cluster.destination.fallback.spans(None) == 0 {
+            assert!(outage.cluster.now_ms < 60_000, "seed {seed}");
+            outage.cluster.wait(TICK_MS);
+        }
+        outage.cluster.wait_between(0..8_000);
+        assert_eq!(crash_in(outage, None), [""; 0], "seed {seed}");
+    }
 }
 
 #[test]

@@ -7,14 +7,18 @@ use generator::simulation_access::{HeldSamples, Outlet};
 use model::{Exemplar, HistogramSample, LabelSet, Point, SampleSink, Series, TenantId};
 use parking_lot::Mutex;
 
+use super::fallback::FallbackSeries;
+
 /// Stands for the span name of the overflow series.
-const OVERFLOW: &str = "overflow";
+pub(super) const OVERFLOW: &str = "overflow";
 
 /// A sample of the calls of a tenant's span name.
 #[derive(Debug)]
 struct Sample {
     tenant: TenantId,
     name: String,
+    /// The label of a fallback series.
+    writer: Option<String>,
     point: Point,
     /// The time at which its series started from 0.
     started_ms: i64,
@@ -32,6 +36,7 @@ pub(super) struct Spool {
 pub(super) struct Destination {
     /// The samples of each series, sorted by time.
     series: BTreeMap<(TenantId, String), Vec<Sample>>,
+    pub(super) fallback: FallbackSeries,
     /// Whether a sample may arrive after later ones. A frozen home delivers what was confirmed before.
     pub(super) allows_late_samples: bool,
     /// When each tenant's last sample arrived, and the longest time between two.
@@ -42,6 +47,7 @@ pub(super) struct Destination {
 
 struct Sink<'a> {
     tenant: &'a TenantId,
+    writer: Option<String>,
     name: String,
     started_ms: i64,
     samples: &'a mut VecDeque<Sample>,
@@ -77,7 +83,12 @@ impl Spool {
 impl Outlet for Spool {
     fn append(&self, tenant: &TenantId, held: &HeldSamples, _: i64) {
         let (name, samples) = (String::new(), &mut *self.samples.lock());
+        let writer = held
+            .external_labels
+            .iter()
+            .find(|it| it.0 == "spanmill_fallback");
         held.replay(&mut Sink {
+            writer: writer.map(|it| it.1.clone()),
             tenant,
             name,
             started_ms: 0,
@@ -115,6 +126,12 @@ impl Destination {
     /// Receives all samples of a spool.
     pub(super) fn receive(&mut self, spool: &Spool, writer: usize, now_ms: u64) {
         for sample in spool.samples.lock().drain(..) {
+            if let Some(writer) = sample.writer {
+                let key = (writer, sample.tenant, sample.name);
+                self.violations
+                    .extend(self.fallback.receive(key, sample.point));
+                continue;
+            }
             let before_ms = self
                 .arrived_ms
                 .insert(sample.tenant.clone(), now_ms)
@@ -223,7 +240,7 @@ impl Destination {
     pub(super) fn spans(&self) -> u64 {
         let last = self.series.values().filter_map(|series| series.last());
         let peaks = self.drops().map(|(before, _)| before).chain(last);
-        peaks.map(|sample| sample.point.value as u64).sum()
+        peaks.map(|sample| sample.point.value as u64).sum::<u64>() + self.fallback.spans(None)
     }
 }
 
@@ -241,6 +258,7 @@ impl SampleSink for Sink<'_> {
         self.samples.extend(points.iter().map(|point| Sample {
             tenant: self.tenant.clone(),
             name: self.name.clone(),
+            writer: self.writer.clone(),
             point: *point,
             started_ms: self.started_ms,
         }));

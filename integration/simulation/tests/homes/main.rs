@@ -17,6 +17,7 @@ mod cpu;
 mod crashes;
 mod destination;
 mod expiry;
+mod fallback;
 mod faults;
 mod memory;
 mod network;
@@ -102,6 +103,8 @@ enum Bug {
     ForgetsSampleBounds,
     /// A generator with a new volume takes itself for a voter that has never voted on the next roster.
     OverlooksLostVolume,
+    /// A generator without a quorum writes no fallback series.
+    WaitsForTheMajority,
 }
 
 impl Bug {

@@ -143,6 +143,8 @@ impl Node {
         // Half of a small limit is the reserve for overflow series.
         config.max_active_series = 2 * options.series_limit;
         config.home_generator = options.pin.to_owned();
+        config.fallback_series = options.bug != Some(Bug::WaitsForTheMajority);
+        (options.configure)(&mut config);
         let dependencies = Dependencies {
             overrides: Overrides::fixed(config),
             remote_write: None,

@@ -53,6 +53,10 @@ pub(super) enum Scenario {
     FailedStop,
     /// In a split, a voter of the larger side loses its volume, and returns on the smaller side.
     LostVolume,
+    /// One of three generators lacks a majority for long enough to write fallback series.
+    LongOutage,
+    /// Such times follow each other, with crashes.
+    LongChaos,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -79,6 +83,7 @@ impl Scenario {
                 | Self::Blackout
                 | Self::FailedStop
                 | Self::LostVolume
+                | Self::LongChaos
         )
     }
 
@@ -99,7 +104,9 @@ impl Scenario {
             | Self::Blackout
             | Self::RestartsInAnOutage
             | Self::FailedStop
-            | Self::LostVolume => u64::MAX,
+            | Self::LostVolume
+            | Self::LongOutage
+            | Self::LongChaos => u64::MAX,
         }
     }
 
@@ -163,8 +170,10 @@ pub(super) fn simulate(
         ..Options::default()
     };
     let mut cluster = Cluster::new(seed, options, directory.path());
+    cluster.demands_fallback = true;
     let generators = match scenario {
         Scenario::ZoneFailure => 4,
+        Scenario::LongOutage => 3,
         Scenario::LostVolume => 4 + variant % 2,
         // Two of these generators have no seat.
         _ if variant % 5 == 4 && scenario != Scenario::Replacements => 7,
@@ -173,6 +182,7 @@ pub(super) fn simulate(
         | Scenario::Quiet
         | Scenario::BrokenMinority
         | Scenario::Blackout
+        | Scenario::LongChaos
         | Scenario::FailedStop => 3 + variant % 3,
         Scenario::Chaos
         | Scenario::Stalls
@@ -263,6 +273,8 @@ impl Cluster {
             Scenario::RestartsInAnOutage => self.restart_in_an_outage(),
             Scenario::FailedStop => self.fail_during_stop(),
             Scenario::LostVolume => self.lose_volume_in_split(),
+            Scenario::LongOutage => self.lose_majority_for_long(),
+            Scenario::LongChaos => self.cause_long_chaos(),
         }
     }
 
@@ -347,6 +359,7 @@ impl Cluster {
         ));
         let mut violations = std::mem::take(&mut self.destination.violations);
         violations.append(&mut self.scraper.violations);
+        violations.extend(self.lingering_fallback_series());
         // After a lost state, readers repeat the records whose samples they have not heard of.
         let may_repeat = self.options.has_topic && self.destination.resets() > 0;
         if counted > sent && !may_repeat {
@@ -360,7 +373,8 @@ impl Cluster {
         }
         // A reset begins the usage at 0.
         let has_all_usage = self.destination.resets() == 0;
-        let billed = self.billed_spans();
+        // Fallback series have tallies of their own, which the tests with a store check.
+        let billed = self.billed_spans() + self.destination.fallback.spans(None);
         if has_all_usage && !(counted..=sent).contains(&billed) {
             violations.push(format!("{billed} spans are billed, and {counted} counted"));
         }
@@ -427,6 +441,7 @@ impl Cluster {
             for (name, counted) in series {
                 let key = (tenant.clone(), name.to_owned());
                 let missing = self.sent[&key].saturating_sub(counted);
+                let missing = missing.saturating_sub(self.destination.fallback.spans(Some(tenant)));
                 // Two homes can give the last free place to different names. Each then counts the other's in the total.
                 if missing > lost + self.sent_in_a_split.get(&key).unwrap_or(&0) {
                     violations.push(format!(

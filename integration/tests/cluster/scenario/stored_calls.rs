@@ -33,17 +33,19 @@ impl StoredCalls {
 
     fn add(&mut self, series: &Series) {
         let name = &series.labels["span_name"];
+        // Fallback series add to the increase, but must not hide a gap in the ordinary ones. They can begin anew.
+        let is_ordinary = !series.labels.contains_key("spanmill_fallback");
         let mut previous = 0;
         for (index, &(time, value)) in series.values.iter().enumerate() {
             let value = value as u64;
             self.increase += value.checked_sub(previous).unwrap_or(value);
             if value < previous && value == 0 {
-                self.resets += 1;
+                self.resets += usize::from(is_ordinary);
             } else if value < previous {
                 self.falls
                     .push(format!("{name} from {previous} to {value} at {time}"));
             }
-            if name == STEADY_NAME && index > 0 {
+            if is_ordinary && name == STEADY_NAME && index > 0 {
                 self.sample_times.push(time);
                 self.rise_times.extend((value > previous).then_some(time));
             }

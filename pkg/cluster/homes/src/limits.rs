@@ -25,6 +25,8 @@ pub(crate) const VOTER_ABSENCE: Duration = Duration::from_secs(10 * 60);
 pub const RETURN_TIME: Duration = Duration::from_secs(70);
 /// How long a home's spool must have had undelivered samples to be a backlog, for which voters wait [`RETURN_TIME`].
 pub const BACKLOG_TIME: Duration = Duration::from_secs(10);
+/// How long a generator must lack a quorum before it writes fallback series. Restarts and changes of voters take less.
+pub const FALLBACK_DELAY: Duration = Duration::from_secs(30);
 /// The longest duration of an epoch. Votes can only be deleted when their epoch is old.
 pub(crate) const EPOCH_DURATION: Duration = Duration::from_secs(60 * 60);
 

@@ -262,6 +262,11 @@ impl Voting {
             && self.now >= self.quorum_changed + patience
     }
 
+    /// Returns since when it has had a quorum, or has had none. The time while it joins does not count.
+    pub fn quorum_changed(&self) -> Duration {
+        self.quorum_changed
+    }
+
     fn roster_id(&self) -> Option<(u64, u64)> {
         let roster = self.stored.roster.as_ref()?;
         Some((roster.origin, roster.current.number))

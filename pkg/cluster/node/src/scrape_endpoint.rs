@@ -152,6 +152,9 @@ async fn metrics(
         [(CONTENT_TYPE, content_type), (VARY, varies)]
     };
     let homes = scrape.generator.homes();
+    if scraper.is_some() {
+        scrape.generator.note_scraper(&tenant);
+    }
     let Some(target) = scrape.generator.scrape_target(&tenant) else {
         // A tenant without spans gets an empty response instead of an error, so that its target is
         // healthy.

@@ -34,6 +34,9 @@ pub struct NodeReport {
     /// Whether it reaches enough generators to write samples; `None` if it is no generator, or cannot tell yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub has_quorum: Option<bool>,
+    /// The number of tenants for which it writes fallback series, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fallback_tenants: Option<u64>,
     /// The ids of generators that do not answer its heartbeats, each with the reason.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unanswered: BTreeMap<String, String>,

@@ -125,6 +125,8 @@ impl TenantDeletion {
             }
             return Ok(None);
         };
+        instance.fallback().collect(&self.tenants);
+        let ended_fallback = instance.fallback().end(&self.tenants);
         // No generator continues these counts, so they need no safe state.
         instance.usage.publish(&instance.usage.take());
         let collected = instance.collect(CollectionKind::Deletion);
@@ -133,7 +135,7 @@ impl TenantDeletion {
         let last_sample = Some(instance.collector.last_sample());
         self.tenants
             .note_deletion(&self.tenant, self.deleted_until(), last_sample);
-        Ok(Some(collected.ended))
+        Ok(Some(collected.ended + ended_fallback))
     }
 
     /// Rejects the deletion of series without a quorum. Their home may have a successor, so it must not write, and

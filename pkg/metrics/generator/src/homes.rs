@@ -14,6 +14,7 @@ mod calls;
 mod copy_patches;
 mod entries;
 mod entry;
+mod fallback;
 pub(crate) mod internals;
 mod lock_waits;
 mod metrics;
@@ -96,6 +97,8 @@ struct HomeState {
     sequence: AtomicU64,
     /// Whether tenants may move although destinations do not have all their samples.
     may_leave_samples: AtomicBool,
+    /// Whether it had lacked a quorum for long enough at the last tick.
+    is_fallback_due: AtomicBool,
     /// Whether the generator accepts no more pushes.
     is_stopping: AtomicBool,
     /// Whether its votes are saved, so that it must cast no more.
@@ -106,6 +109,7 @@ struct HomeState {
     dropped_log: LogThrottle,
     rejection_log: LogThrottle,
     waiting_log: LogThrottle,
+    fallback_log: LogThrottle,
     pin_log: LogThrottle,
 }
 
@@ -134,6 +138,7 @@ impl Homes {
             spills: spill::Writer::default(),
             sequence: AtomicU64::new(0),
             may_leave_samples: AtomicBool::new(false),
+            is_fallback_due: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             is_saved: RwLock::new(false),
             doubt_log: LogThrottle::new(LOG_INTERVAL),
@@ -142,6 +147,7 @@ impl Homes {
             dropped_log: LogThrottle::new(LOG_INTERVAL),
             rejection_log: LogThrottle::new(LOG_INTERVAL),
             waiting_log: LogThrottle::new(LOG_INTERVAL),
+            fallback_log: LogThrottle::new(LOG_INTERVAL),
             pin_log: LogThrottle::new(SETTING_LOG_INTERVAL),
         });
         Self { tenants, state }
@@ -207,14 +213,14 @@ impl Homes {
         let voter = &self.state.voter;
         let (view, placement, time) = (voter.view(), self.state.placement.load(), voter.time(now));
         self.state.entries.sweep(&view);
-        let until = match have_instances_changed {
+        let visits_all = self.has_fallback_become_due(now) || have_instances_changed;
+        let until = match visits_all {
             true => Duration::MAX,
             false => time,
         };
         let (entries, resting) = self.state.entries.take_due((&view, &placement), until);
-        let is_due = |entry: &Entry| {
-            have_instances_changed || entry.rests_until(&view, &placement, time).is_none()
-        };
+        let is_due =
+            |entry: &Entry| visits_all || entry.rests_until(&view, &placement, time).is_none();
         // A large tenant keeps its lock for a whole collection, which must not delay the others.
         let mut due = Vec::from_iter(entries.iter().filter_map(|(tenant, entry)| {
             let last_turn = entry.try_lock().filter(|it| is_due(it))?.last_turn;
@@ -249,10 +255,13 @@ impl Homes {
         let voter = &self.state.voter;
         let mut is_proven = true;
         let (mut homes, mut waiting, mut copy_bytes) = (resting.homes, 0, resting.copy_bytes);
-        let mut example = None;
+        let (mut example, mut fallback_tenants) = (None, 0);
         for (tenant, entry) in entries {
             let Some(entry) = entry.try_lock() else {
-                homes += usize::from(self.tenants.get(&tenant).is_some_and(|it| it.is_home()));
+                if let Some(instance) = self.tenants.get(&tenant) {
+                    homes += usize::from(instance.is_home());
+                    fallback_tenants += i64::from(instance.fallback().has_series());
+                }
                 // This tenant may still need the votes of a generator that is about to stop.
                 is_proven = false;
                 continue;
@@ -265,6 +274,7 @@ impl Homes {
                 copy_bytes: entry.machine.copy_bytes(),
             };
             (homes, copy_bytes) = (homes + totals.homes, copy_bytes + totals.copy_bytes);
+            fallback_tenants += i64::from(entry.has_fallback_series);
             let needs_voters = entry.machine.needs_earlier_voters(view);
             is_proven &= !needs_voters;
             if entry.machine.has_waited(LONG_WAIT, time) {
@@ -280,6 +290,7 @@ impl Homes {
         self.state
             .metrics
             .set_quorum(voter.has_quorum() != Some(false));
+        self.state.metrics.fallback_tenants.set(fallback_tenants);
         self.state.metrics.set_tenants(homes, waiting, copy_bytes);
         if let Some(tenant) = example.filter(|_| self.state.waiting_log.admit().is_some()) {
             tracing::warn!(
@@ -291,7 +302,7 @@ impl Homes {
         }
     }
 
-    /// Collects a tenant if this is its home. The samples are sent once a quorum has confirmed them.
+    /// Collects a tenant. The samples of a home are sent once a quorum has confirmed them, and fallback series at once.
     pub(crate) fn collect(&self, tenant: &TenantId, now: Instant) {
         match self
             .tenants
@@ -302,6 +313,9 @@ impl Homes {
                 // A takeover may have come before the lock. This call would drop the samples of a home.
                 if !step.tenant.is_home() {
                     helper.collect(CollectionKind::Periodic);
+                }
+                if helper.fallback().is_on() {
+                    self.collect_fallback(tenant, &helper, now);
                 }
                 // This frees its idle label sets.
                 if !step.host.has_counts() {

@@ -17,8 +17,9 @@ use parking_lot::RwLock;
 use prometheus_client::metrics::gauge::Gauge;
 use telemetry::{LogThrottle, gauge_value};
 
-use self::ledger::Ledger;
+use self::ledger::{Growth, Ledger, Priority, Shortage};
 pub use self::ledger::{MemoryUse, Reservation};
+use self::size::Size;
 pub(crate) use self::size::home_bytes;
 pub(crate) use self::tenant::{Step, TenantMemory};
 
@@ -78,6 +79,33 @@ impl Memory {
     ) -> Option<Reservation> {
         self.ledger
             .transfer(2 * tenant.size_with(series).bytes, now)
+    }
+
+    /// Reserves memory to collect this number of fallback series; `None` if there is no room, also to keep them.
+    pub(crate) fn reserve_fallback(
+        &self,
+        series: u64,
+        exist: bool,
+        now: Duration,
+    ) -> Option<Reservation> {
+        let size = Size::default().with_series(series);
+        let growth = Growth {
+            bytes: if exist { 0 } else { size.registry_bytes() },
+            // A lower priority to begin keeps them from ending and beginning in turns.
+            priority: if exist {
+                Priority::High
+            } else {
+                Priority::Normal
+            },
+            tenant_bytes: size.home_bytes(),
+            round_bytes: size.round_bytes(),
+            warm_up_bytes: None,
+        };
+        if self.ledger.grow(growth, now).err() == Some(Shortage::Full) {
+            return None;
+        }
+        self.ledger
+            .transfer(size.registry_bytes() + size.round_bytes(), now)
     }
 
     /// Returns whether no home has memory for the tenant's counts.

@@ -68,6 +68,8 @@ struct File {
     exposure: Option<Exposure>,
     /// The number of its unwritten spans.
     spans: u64,
+    /// Whether a write has included counts that were in no state and no increments yet.
+    has_live_counts: bool,
     /// Whether the tenant has caught up, so that the file can go.
     is_obsolete: bool,
     /// Whether it could be neither written nor deleted.
@@ -80,6 +82,11 @@ struct File {
 impl Spill {
     pub(crate) fn has_file(&self) -> bool {
         self.file.is_some()
+    }
+
+    /// Returns whether the file may have counts that are still in the instance.
+    pub(crate) fn has_live_counts(&self) -> bool {
+        self.file.as_ref().is_some_and(|file| file.has_live_counts)
     }
 
     /// Returns the directory of the file, if there may be one.
@@ -207,6 +214,7 @@ impl File {
             place: Arc::new(Place::new(directory, state)),
             exposure: None,
             spans: 0,
+            has_live_counts: false,
             is_obsolete: false,
             is_stuck: false,
             withheld: Vec::new(),
@@ -230,9 +238,11 @@ impl File {
     }
 }
 
-/// Returns the number of spans that are in no state and no increments yet.
+/// Returns the number of spans that are in no state and no increments yet. Those for fallback series are left out: a
+/// file must never have them, because their samples do not wait for it.
 fn live_spans(tenants: &Tenants, tenant: &TenantId) -> u64 {
-    tenants.get(tenant).map_or(0, |it| {
+    let instance = tenants.get(tenant).filter(|it| !it.fallback().is_on());
+    instance.map_or(0, |it| {
         let spans = it.role().uncopied_spans();
         // An idle home has no series, and no round would take these spans.
         if spans > 0 && it.is_home() && it.collector.is_idle(&it.registry()) {

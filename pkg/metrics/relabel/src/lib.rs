@@ -6,6 +6,7 @@
 use md5::{Digest, Md5};
 use model::{LabelSet, Series};
 use regex::Regex;
+use tenant_config::FALLBACK_LABEL;
 use tenant_config::remote_write::relabel::{RelabelAction, RelabelConfig, is_label_name};
 
 /// Compiled rules, in the order in which they apply.
@@ -164,7 +165,18 @@ pub fn apply_relabel_configs<'a>(
 
 impl Rule {
     /// Applies one rule. Returns `false` if the series is dropped.
+    ///
+    /// The rule can read the label of fallback series, but not change it: they would get two writers.
     fn apply(&self, labels: &mut EditedLabels) -> bool {
+        let writer = labels.get(FALLBACK_LABEL).to_owned();
+        let is_kept = self.apply_action(labels);
+        if labels.get(FALLBACK_LABEL) != writer {
+            labels.set(FALLBACK_LABEL.to_owned(), writer);
+        }
+        is_kept
+    }
+
+    fn apply_action(&self, labels: &mut EditedLabels) -> bool {
         let config = &self.config;
         let mut value = String::new();
         for (place, source) in config.source_labels.iter().enumerate() {

@@ -111,3 +111,26 @@ fn a_rule_that_is_unusable_is_named_by_its_place() {
     assert_eq!(place, 1);
     assert!(problem.contains("target_label"), "{problem}");
 }
+
+#[test]
+fn rules_read_the_label_of_fallback_series_but_cannot_change_it() {
+    let (ordinary, fallback) = ([("a", "1")], [("a", "1"), (FALLBACK_LABEL, "g-1")]);
+    let apply = |rule: &str, labels: &[(&str, &str)]| {
+        let rules = [serde_json::from_str(rule).unwrap()];
+        apply_relabel_configs(&rules, labels.iter().copied()).unwrap()
+    };
+    for rule in [
+        r#"{"action": "labelkeep", "regex": "a"}"#,
+        r#"{"action": "labeldrop", "regex": "span.*"}"#,
+        r#"{"action": "labelmap", "regex": "a", "replacement": "spanmill_fallback"}"#,
+        r#"{"target_label": "spanmill_fallback", "replacement": ""}"#,
+        r#"{"target_label": "spanmill_fallback", "replacement": "g-2"}"#,
+    ] {
+        for labels in [&ordinary[..], &fallback] {
+            let want = labels.iter().map(|it| (it.0.to_owned(), it.1.to_owned()));
+            assert_eq!(apply(rule, labels), Some(want.collect()), "{rule}");
+        }
+    }
+    let drop = r#"{"action": "drop", "source_labels": ["spanmill_fallback"], "regex": ".+"}"#;
+    assert!(apply(drop, &ordinary).is_some() && apply(drop, &fallback).is_none());
+}

@@ -58,6 +58,9 @@ pub use self::span_metrics::{
     PolicyMatch, PolicyValue, SpanMetricsConfig,
 };
 
+/// The label that names the writer of a fallback series. No setting and no span can set or remove it.
+pub const FALLBACK_LABEL: &str = "spanmill_fallback";
+
 /// All settings that can differ per tenant.
 ///
 /// This is the block `metrics_generator` as users write it, so one field declares a setting for users and
@@ -137,6 +140,9 @@ pub struct TenantConfig {
     /// Whether a planned stop ends all series with staleness markers, so that they begin at 0 after
     /// the next start. Otherwise they continue. Default: false.
     pub stale_on_shutdown: bool,
+    /// Whether a generator that has reached no majority of the voters for 30s writes new counts as series of its own,
+    /// with the label `spanmill_fallback`. Otherwise they wait for the majority. Default: true.
+    pub fallback_series: bool,
     /// Type of the duration histograms. Default: classic; native with `preset: low-cost`.
     #[schemars(transform = tenants_may_set(Group::Histograms, "Type of histograms"))]
     #[schemars(transform = empty_inherits)]
@@ -286,6 +292,7 @@ impl Default for TenantConfig {
             max_cardinality_per_label: 0,
             disable_collection: false,
             stale_on_shutdown: false,
+            fallback_series: true,
             generate_native_histograms: HistogramMode::Classic,
             native_histogram_bucket_factor: 1.1,
             native_histogram_max_bucket_number: 100,

@@ -386,6 +386,11 @@ impl Found {
             );
         } else if name == "__name__" {
             self.add(path, "the label \"__name__\" is the name of the metric");
+        } else if name == crate::FALLBACK_LABEL {
+            self.add(
+                path,
+                format!("the label {name:?} is reserved for fallback series; choose another name"),
+            );
         }
     }
 
@@ -495,5 +500,14 @@ mod tests {
         assert_eq!(validate_tenant(&config).len(), 0);
         config.separate_environments = true;
         assert_eq!(validate_tenant(&config).len(), 4);
+    }
+
+    #[test]
+    fn label_of_fallback_series_is_reserved() {
+        let (mut config, label) = (TenantConfig::default(), || crate::FALLBACK_LABEL.to_owned());
+        let registry = &mut config.registry;
+        registry.external_labels.insert(label(), "a".to_owned());
+        (registry.inject_tenant_id_as, registry.instance_label_name) = (label(), label());
+        assert_eq!(validate_tenant(&config).len(), 3);
     }
 }

@@ -210,8 +210,12 @@ const WITHOUT_EFFECT: &[&str] = &[
     "graphs.workers",
 ];
 
-/// Settings of series that come from recent spans, which the model lacks.
-const NOT_MODELLED: &[&str] = &["processor.queries", "processor.query_metrics_delay"];
+/// Settings of series that come from recent spans, or from long times without a majority, which the model lacks.
+const NOT_MODELLED: &[&str] = &[
+    "processor.queries",
+    "processor.query_metrics_delay",
+    "fallback_series",
+];
 
 /// A new value for a setting of [`VARIED`].
 #[derive(Clone, Copy)]

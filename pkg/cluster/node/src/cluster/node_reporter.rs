@@ -81,6 +81,7 @@ impl NodeReporter {
             self.balancer
                 .report(&measured, &others, &ring.view().placement(), (now, now_ms));
         report.homes = homes.export_loads(&report.tenants);
+        report.fallback_tenants = Some(homes.fallback_tenants()).filter(|count| *count > 0);
         Some(report)
     }
 

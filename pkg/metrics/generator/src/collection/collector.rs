@@ -370,7 +370,8 @@ impl Collector {
             }
             (true, _) | (false, None) => Target::Nowhere,
         };
-        Output::new(target)
+        // A second series of a gauge would break the joins with it.
+        Output::new(target, source.identity.fallback_writer.is_some())
     }
 
     /// Writes a sample of each series. With `ends`, a staleness marker follows it.
@@ -389,7 +390,8 @@ impl Collector {
         let stale_ms = stale_ms(&source.config);
         let recent_ms = now_ms.saturating_sub(EXEMPLAR_SCRAPE_TIMEOUT_MS);
         let is_scraped = state.scraped.is_some_and(|it| it.ms() > recent_ms);
-        let consumers = match (self.writer.is_some(), is_scraped) {
+        let is_sent = self.writer.is_some() || source.identity.fallback_writer.is_some();
+        let consumers = match (is_sent, is_scraped) {
             (true, true) => &[Consumer::RemoteWrite, Consumer::Scrape][..],
             (true, false) => &[Consumer::RemoteWrite],
             (false, _) => &[Consumer::Scrape],
@@ -437,6 +439,10 @@ impl CollectorState {
 }
 
 fn update_metrics(source: &Aggregator, metrics: &TenantMetrics) {
+    // The metrics describe the ordinary series.
+    if source.identity.fallback_writer.is_some() {
+        return;
+    }
     let (stats, labels) = (source.registry.stats(), source.registry.label_stats());
     metrics
         .registry

@@ -1,8 +1,8 @@
 //! The output of a collection: counts its samples, and passes them to the spool or holds them in memory.
 
 use model::{
-    BUCKETS_PER_BILLED_SAMPLE, Exemplar, HistogramSample, LabelSet, Metadata, Point, SampleSink,
-    Series,
+    BUCKETS_PER_BILLED_SAMPLE, Exemplar, HistogramSample, LabelSet, Metadata, MetricType, Point,
+    SampleSink, Series,
 };
 use processors::span_metrics::sanitization_estimate::LabelSetCounter;
 use remote_write::Append;
@@ -18,6 +18,9 @@ pub(super) struct Output<'a> {
     count: SampleCount,
     /// The billed samples for the current values of the series in one pass, in quarters.
     pub(super) value_quarters: u64,
+    /// Whether it leaves out gauges, and whether the current metric is left out.
+    omits_gauges: bool,
+    is_omitted: bool,
 }
 
 pub(super) enum Target {
@@ -28,12 +31,14 @@ pub(super) enum Target {
 }
 
 impl Output<'_> {
-    pub(super) fn new(target: Target) -> Self {
+    pub(super) fn new(target: Target, omits_gauges: bool) -> Self {
         Self {
             target,
             label_sets: None,
             count: SampleCount::default(),
             value_quarters: 0,
+            omits_gauges,
+            is_omitted: false,
         }
     }
 
@@ -76,12 +81,17 @@ impl SampleSink for Output<'_> {
     }
 
     fn metric(&mut self, metadata: Metadata<'_>) {
+        let is_cumulative = matches!(metadata.kind, MetricType::Counter | MetricType::Histogram);
+        self.is_omitted = self.omits_gauges && !is_cumulative;
         if let Some(sink) = self.sink() {
             sink.metric(metadata);
         }
     }
 
     fn series(&mut self, series: Series<'_>, points: &[Point], exemplar: Option<Exemplar>) {
+        if self.is_omitted {
+            return;
+        }
         self.count.series(series, points, exemplar);
         if points.last().is_some_and(|point| !point.is_stale()) {
             self.value_quarters += BUCKETS_PER_BILLED_SAMPLE;

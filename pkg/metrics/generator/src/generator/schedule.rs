@@ -281,8 +281,9 @@ impl Schedule {
             }
             let next = self.next_time(&tenant, &instance, now_ms);
             self.due.push(Reverse((next, tenant.clone())));
-            // Only a round is costly, and neither a helper nor a tenant that is fed by Kafka begins one now.
-            if instance.is_home() && !instance.stream_clock().is_on() {
+            // Only samples are costly, and neither a plain helper nor a tenant that is fed by Kafka takes any now.
+            if instance.is_home() && !instance.stream_clock().is_on() || instance.fallback().is_on()
+            {
                 throttle.charge(Work::Collection);
             }
             return Some(tenant);

@@ -56,6 +56,15 @@ pub struct Scraper {
 }
 
 impl Generator {
+    /// Notes the request of a scraper that stores a tenant's series, even if this generator cannot answer it.
+    pub fn note_scraper(&self, tenant: &TenantId) {
+        if let Some(instance) = self.tenants.get(tenant) {
+            instance
+                .scrape_marks
+                .note_request(instance.clock.unix_millis());
+        }
+    }
+
     /// Returns a tenant for a scrape; `None` if it has no instance, or this generator is not its home.
     pub fn scrape_target(&self, tenant: &TenantId) -> Option<ScrapeTarget> {
         let instance = self.tenants.get(tenant)?;

@@ -27,6 +27,8 @@ pub(super) struct Entry {
     pub(super) spill: Spill,
     /// Whether it is no longer in the map of tenants.
     pub(super) is_removed: bool,
+    /// Whether the tenant had fallback series at the last tick.
+    pub(super) has_fallback_series: bool,
     /// Whether the last step was a tick that left nothing to do. Then ticks skip the tenant for a while.
     is_quiet: bool,
     /// The time of the last tick that was not postponed.
@@ -74,7 +76,15 @@ impl Entry {
 
     /// Does what is due. Returns whether the generator does more for the tenant than to vote.
     pub(super) fn tick(&mut self, homes: &Homes, tenant: &TenantId, now: Instant) -> bool {
-        let has_instance = homes.tenants.get(tenant).is_some();
+        let instance = homes.tenants.get(tenant);
+        if let Some(instance) = &instance {
+            self.update_fallback(homes, (tenant, instance), now);
+        }
+        self.has_fallback_series = instance
+            .as_ref()
+            .is_some_and(|it| it.fallback().has_series());
+        let has_instance = instance.is_some();
+        drop(instance);
         if !has_instance && !self.machine.is_involved() && !self.series.memory.is_short() {
             return self.spill.has_file();
         }

@@ -17,6 +17,7 @@ pub struct HomeMetrics {
     tenants: Gauge,
     waiting_tenants: Gauge,
     pub(super) without_memory: Gauge,
+    pub(super) fallback_tenants: Gauge,
     copy_bytes: Gauge,
     lacks_quorum: Gauge,
     takeovers: Family<ByState, Counter>,
@@ -53,13 +54,17 @@ impl HomeMetrics {
                 "home_tenants_without_memory",
                 "Tenants whose requests this generator rejects, because no home has memory for their series",
             ),
+            fallback_tenants: registry.add(
+                "home_fallback_tenants",
+                "Tenants for which this generator writes fallback series, because it has lacked a majority of the voters",
+            ),
             copy_bytes: registry.add(
                 "home_copy_bytes",
                 "Memory for copies of the states of other homes",
             ),
             lacks_quorum: registry.add(
                 "home_lacks_quorum",
-                "Whether this generator writes no samples, because it reaches no majority of the voters",
+                "Whether this generator reaches no majority of the voters, so that it writes at most fallback series",
             ),
             unconfirmed_collections: registry.add(
                 "home_unconfirmed_collections",
@@ -155,6 +160,7 @@ mod tests {
             "home_tenants 1",
             "home_waiting_tenants 2",
             "home_tenants_without_memory 0",
+            "home_fallback_tenants 0",
             "home_copy_bytes 3",
             "home_lacks_quorum 1",
             "home_unconfirmed_collections_total 1",

@@ -104,10 +104,11 @@ impl<'a> SeriesHost<'a> {
         self.instance.clone().filter(|instance| instance.is_home())
     }
 
+    /// Returns the instance if its new counts are for a home.
     fn helper(&self) -> Option<&Instance> {
         self.instance
             .as_deref()
-            .filter(|instance| !instance.is_home())
+            .filter(|instance| !instance.is_home() && !instance.fallback().is_on())
     }
 
     fn corrected_time(&self) -> CorrectedTime {
@@ -300,6 +301,8 @@ impl Host for SeriesHost<'_> {
         let (inherited, inherited_ms) = unwritten.unwrap_or((Vec::new(), i64::MAX));
         let rejected = role.become_home(restored, after_ms, inherited_ms);
         self.report_rejected(&self.view.id, rejected);
+        // Only now, because a home takes over the baselines of delta temporality only while no sample is pending.
+        self.instance.as_ref()?.fallback().end(tenants);
         self.homes.state.metrics.taken_over(has_continued);
         *self.series = Series {
             applied: state.unwrap_or_default().applied,

@@ -106,6 +106,10 @@ impl Homes {
                 instance.waiting_requests().flush();
             }
             self.with_tenant(&tenant, now, |step| {
+                if instance.fallback().is_on() {
+                    self.collect_fallback(&tenant, &instance, now);
+                    ended += instance.fallback().end(&self.tenants);
+                }
                 // A full generator continues the series when it has room.
                 let may_wait = step.order.iter().any(|id| step.host.is_full(id));
                 let ends = has_no_future && step.other_first().is_none() && !may_wait;

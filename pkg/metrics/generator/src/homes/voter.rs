@@ -40,6 +40,8 @@ pub struct Observation {
 struct Shared {
     voting: Mutex<Voting>,
     view: ArcSwap<View>,
+    /// See [`Voting::quorum_changed`], in milliseconds. It is never older than `view`.
+    quorum_changed_ms: AtomicU64,
     /// The members of the ring, and generators that still answer although gossip has dropped them.
     members: Mutex<BTreeMap<Arc<str>, Member>>,
     observed: Mutex<Observed>,
@@ -105,6 +107,7 @@ impl Voter {
         }
         Self(Arc::new(Shared {
             view: ArcSwap::new(Arc::clone(voting.view())),
+            quorum_changed_ms: AtomicU64::new(0),
             voting: Mutex::new(voting),
             members: Mutex::default(),
             observed: Mutex::default(),
@@ -221,6 +224,13 @@ impl Voter {
         self.0.view.load_full()
     }
 
+    /// Returns whether it has a quorum, and for how long that has been so.
+    pub(super) fn quorum(&self, now: Instant) -> (bool, Duration) {
+        let has_quorum = self.0.view.load().own.has_quorum;
+        let changed = Duration::from_millis(self.0.quorum_changed_ms.load(Ordering::SeqCst));
+        (has_quorum, self.time(now).saturating_sub(changed))
+    }
+
     /// Converts a moment to the time of the state machines.
     pub(super) fn time(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.0.started)
@@ -297,6 +307,8 @@ impl Voter {
         let mut voting = self.0.voting.lock();
         voting.set_time(self.time(now), self.0.clock.corrected_millis());
         let result = run(&mut voting);
+        let changed_ms = voting.quorum_changed().as_millis() as u64;
+        self.0.quorum_changed_ms.store(changed_ms, Ordering::SeqCst);
         // Before any heartbeat with the result, because tenants must stop voting in a sealed epoch.
         self.0.view.store(Arc::clone(voting.view()));
         result
@@ -383,8 +395,8 @@ impl Health {
             }
         } else if voting.lacks_quorum() && self.has_quorum.replace(false) != Some(false) {
             tracing::warn!(
-                "this generator reaches no majority of the voters, so it writes no samples; if the others are \
-                 gone for good, run `spanmillctl ring forget` for them"
+                "this generator reaches no majority of the voters, so it writes no samples, and after 30 s only \
+                 fallback series; if the others are gone for good, run `spanmillctl ring forget` for them"
             );
         }
     }

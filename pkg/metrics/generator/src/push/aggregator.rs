@@ -20,6 +20,7 @@ use processors::time_slack::TimeSlack;
 use processors::{Processors, Tables};
 use registry::{LabelChange, Registry, Schema, TableId, Update};
 use telemetry::Expected as _;
+use tenant_config::FALLBACK_LABEL;
 
 /// Identifies the tenant and the generator of the series.
 #[derive(Clone, Debug)]
@@ -27,6 +28,8 @@ pub(crate) struct Identity {
     pub(crate) tenant: TenantId,
     /// The generator's instance id, for tenants that configure a label with it.
     pub(crate) instance_label: Arc<str>,
+    /// The process that writes the series, if they are fallback series.
+    pub(crate) fallback_writer: Option<Arc<str>>,
 }
 
 /// Counts a tenant's spans by one version of its settings. Other settings need another aggregator,
@@ -307,6 +310,7 @@ pub(crate) fn external_labels(identity: &Identity, config: &TenantConfig) -> Vec
     let Identity {
         tenant,
         instance_label,
+        fallback_writer,
     } = identity;
     let registry = &config.registry;
     let mut labels = registry.external_labels.clone();
@@ -318,6 +322,9 @@ pub(crate) fn external_labels(identity: &Identity, config: &TenantConfig) -> Vec
     }
     if !registry.inject_tenant_id_as.is_empty() {
         labels.insert(registry.inject_tenant_id_as.clone(), tenant.to_string());
+    }
+    if let Some(writer) = fallback_writer {
+        labels.insert(FALLBACK_LABEL.to_owned(), writer.to_string());
     }
     labels.into_iter().collect()
 }
@@ -338,6 +345,7 @@ mod tests {
         let identity = Identity {
             tenant: TenantId::parse("acme").unwrap(),
             instance_label: "host-1".into(),
+            fallback_writer: None,
         };
         let want = [("instance", "host-1"), ("tenant", "acme"), ("zone", "a")];
         let want = want.map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -104,6 +104,7 @@ impl Change {
             .file
             .get_or_insert_with(|| Box::new(File::new(state_dir.of(id), FileState::Unwritten)));
         file.exposure = None;
+        file.has_live_counts |= live_spans > 0;
         let content = (spans > 0 && !file.is_obsolete).then(|| {
             (spill.saved_at, spill.is_overdue) = (now, false);
             let instance =

@@ -53,6 +53,12 @@ impl<'a> Scan<'a> {
         let (id, spill, now) = (tenant.id, &mut *tenant.spill, self.now);
         let spans = tenant.machine.unwritten_spans(self.view) + live_spans(self.tenants, id);
         let since = *spill.written_until.get_or_insert(now);
+        if let Some(instance) = self.tenants.get(id).filter(|it| it.fallback().is_on()) {
+            // These spans wait for the next collection.
+            self.unsaved_spans += instance.role().uncopied_spans();
+            let collected = now.saturating_sub(instance.config().collection_interval);
+            self.collected_until = self.collected_until.min(collected);
+        }
         if spans == 0 {
             (spill.written_until, spill.is_overdue) = (Some(now), false);
             if spill.has_file() {

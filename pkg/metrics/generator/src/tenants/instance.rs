@@ -6,6 +6,7 @@
 
 mod billed_samples;
 mod due_work;
+mod fallback;
 mod fingerprint;
 mod learned_targets;
 mod locks;
@@ -38,6 +39,7 @@ use registry::{Limits, Registry, RegistryStats, SnapshotHeader};
 use span_store::SpanStore;
 
 pub(crate) use self::due_work::DueWork;
+use self::fallback::{Fallback, FallbackHandle};
 pub(crate) use self::fingerprint::CopyFingerprint;
 use self::locks::{Collections, Exclusive, Ingest, Locks, Paused};
 use self::role::{PushCounters, Role};
@@ -72,6 +74,7 @@ pub(crate) struct Instance {
     aggregator: ArcSwap<Aggregator>,
     role: ArcSwap<Role>,
     pub(crate) collector: Collector,
+    fallback: Fallback,
     /// In a single process, orders saved states and their samples. It is locked before `locks`.
     files: Mutex<saving::SavedFiles>,
     /// The processors of a trial, which also read the pushes.
@@ -105,6 +108,7 @@ impl Instance {
         let identity = Identity {
             tenant: tenant.clone(),
             instance_label: dependencies.instance_label.clone(),
+            fallback_writer: None,
         };
         if let Some(deduplicator) = &deduplicator {
             deduplicator.set_slack(config.ingestion_time_range_slack);
@@ -124,6 +128,7 @@ impl Instance {
             activity: Activity::start(dependencies.activity.clone(), aggregator.series(), now_ms),
             aggregator: ArcSwap::from_pointee(aggregator),
             collector: Collector::new(dependencies.clock.clone(), writer),
+            fallback: Fallback::new(now_ms),
             files: Mutex::default(),
             shadow: ArcSwapOption::empty(),
             inspections: Inspections::default(),
@@ -157,6 +162,10 @@ impl Instance {
     /// Returns what service graphs have learned about the targets of calls.
     pub(crate) fn learned_targets(&self) -> learned_targets::LearnedTargets<'_> {
         learned_targets::LearnedTargets(self)
+    }
+
+    pub(crate) fn fallback(&self) -> FallbackHandle<'_> {
+        FallbackHandle(self)
     }
 
     pub(crate) fn waiting_spans(&self) -> WaitingSpans<'_> {
@@ -266,7 +275,12 @@ impl Instance {
             return None;
         }
         let now_ms = self.tenant_time().ms();
-        let is_skipped = self.skips_collection(kind);
+        let is_skipped = billed_samples::skips_collection(
+            collector,
+            &self.aggregator(),
+            kind,
+            self.tenant_time(),
+        );
         if !is_skipped && let Some(next) = self.aggregator().with_postponed_buckets(now_ms) {
             self.aggregator.store(Arc::new(next));
             self.collector.wake();
@@ -302,7 +316,7 @@ impl Instance {
         }
         let mut collected = None;
         if !self.is_home() {
-            // A helper writes no samples, but without this call it would never count as unused.
+            // A helper has no series to collect here, but without this call it would never count as unused.
             collector.take_first_push_ms(state);
             self.metrics
                 .registry
@@ -331,7 +345,9 @@ impl Instance {
             }
             self.usage.note_series(aggregator.registry.active().series);
         }
-        self.charge_collection(&aggregator, collected.as_ref(), now_ms);
+        if self.is_home() {
+            billed_samples::charge_collection(collector, &aggregator, collected.as_ref(), now_ms);
+        }
         let ended_ms = self.clock.unix_millis();
         self.stream_clock().collected(ended_ms);
         self.status.collected(ended_ms, &aggregator, &self.metrics);
@@ -368,6 +384,7 @@ impl Instance {
         !after.is_zero()
             && self.collector.is_unused_for(state, after)
             && self.registry().is_empty()
+            && !self.fallback().has_series()
             && self.waiting_spans().is_empty()
             && deduplicator.is_none_or(PushDeduplicator::is_empty)
             && !self.has_positions()

@@ -10,6 +10,7 @@ use model::{
     Exemplar, HistogramSample, LabelSet, LabelSetBuf, Metadata, Point, SampleSink, Series,
     TenantId, TenantLabels,
 };
+use tenant_config::FALLBACK_LABEL;
 
 use super::{RemoteWrite, Shared};
 use crate::config::{Temporality, TenantDestinations};
@@ -89,7 +90,9 @@ impl TenantWriter {
             shared: Arc::clone(&self.shared),
             tenant: Arc::clone(tenant),
             spool,
-            tenant_labels: TenantLabels::new(tenant.id(), &external),
+            // Like the label of a scraper, that of fallback series is added later, and must not come from a span.
+            tenant_labels: TenantLabels::new(tenant.id(), &external)
+                .with_target_label(Some(FALLBACK_LABEL.to_owned())),
             protected: LabelSetBuf::new(),
         }
     }

@@ -96,6 +96,7 @@ mod tests {
             "ring_size",
             "registry",
             "stale_on_shutdown",
+            "fallback_series",
         ] {
             for value in [
                 json!(1),

@@ -69,8 +69,17 @@ pub fn own_problems(ring: &Ring) -> Vec<String> {
 fn reported(node: &str, report: &NodeReport) -> Vec<String> {
     let mut problems = Vec::new();
     if report.has_quorum == Some(false) {
+        let writes = report.fallback_tenants.map_or_else(
+            || "no samples".to_owned(),
+            |count| {
+                format!(
+                    "only fallback series, for {}",
+                    ui::format::counted(count, "tenant")
+                )
+            },
+        );
         problems.push(format!(
-            "{node} reaches no majority of the voters, so it writes no samples"
+            "{node} reaches no majority of the voters, so it writes {writes}"
         ));
     }
     for (generator, reason) in &report.unanswered {

@@ -38,6 +38,7 @@ impl Sandbox {
         let identity = Identity {
             tenant: request.tenant.clone(),
             instance_label: request.instance_label.clone(),
+            fallback_writer: None,
         };
         let config = Arc::clone(&request.config);
         let registry = Registry::new(limits(&config), 1);

@@ -7,7 +7,7 @@ use api::processors::ProcessorKind;
 use overrides::TenantConfig;
 
 use super::Instance;
-use crate::collection::{Collected, CollectionKind};
+use crate::collection::{Collected, CollectionKind, Collector};
 use crate::push::aggregator::Aggregator;
 use crate::time::TenantTime;
 
@@ -65,49 +65,49 @@ impl Instance {
             budget.is_exhausted(self.tenant_time()) || current.registry.has_changed_tables()
         }
     }
+}
 
-    /// Returns whether the tenant has no billed samples left for a collection. The counts stay in its series.
-    pub(super) fn skips_collection(&self, kind: CollectionKind) -> bool {
-        let (aggregator, now) = (self.aggregator(), self.tenant_time());
-        let budget = {
-            let mut budget = self.collector.budget.lock();
-            budget.set_limit(aggregator.config.max_billed_samples_per_minute, now);
-            *budget
-        };
-        kind == CollectionKind::Periodic
+/// Returns whether the tenant has no billed samples left for a collection. The counts stay in its series.
+pub(super) fn skips_collection(
+    collector: &Collector,
+    aggregator: &Aggregator,
+    kind: CollectionKind,
+    now: TenantTime,
+) -> bool {
+    let budget = {
+        let mut budget = collector.budget.lock();
+        budget.set_limit(aggregator.config.max_billed_samples_per_minute, now);
+        *budget
+    };
+    kind == CollectionKind::Periodic
             && budget.is_exhausted(now)
             // No state can hold the series that a change has ended.
             && !aggregator.has_outdated_labels()
             && !aggregator.registry.has_changed_tables()
-    }
+}
 
-    /// Charges the collection at the tenant's time `now_ms`, and decides about new series until the next one.
-    pub(super) fn charge_collection(
-        &self,
-        aggregator: &Aggregator,
-        collected: Option<&Collected>,
-        now_ms: i64,
-    ) {
-        let config = &aggregator.config;
-        if config.max_billed_samples_per_minute == 0 || !self.is_home() {
-            return;
-        }
-        let budget = {
-            let mut budget = self.collector.budget.lock();
-            if let Some(collected) = collected {
-                budget.charge(collected.billed_quarters(), TenantTime::from_ms(now_ms));
-            }
-            *budget
-        };
-        let interval_ms = i64::try_from(config.sample_interval().as_millis()).unwrap_or(i64::MAX);
-        let next_ms = self
-            .collector
-            .last_sample()
-            .ms()
-            .saturating_add(interval_ms);
-        let is_low = budget.is_low(next_ms.max(now_ms));
-        aggregator.registry.set_throttled(is_low);
+/// Charges the collection at the tenant's time `now_ms`, and decides about new series until the next one.
+pub(super) fn charge_collection(
+    collector: &Collector,
+    aggregator: &Aggregator,
+    collected: Option<&Collected>,
+    now_ms: i64,
+) {
+    let config = &aggregator.config;
+    if config.max_billed_samples_per_minute == 0 {
+        return;
     }
+    let budget = {
+        let mut budget = collector.budget.lock();
+        if let Some(collected) = collected {
+            budget.charge(collected.billed_quarters(), TenantTime::from_ms(now_ms));
+        }
+        *budget
+    };
+    let interval_ms = i64::try_from(config.sample_interval().as_millis()).unwrap_or(i64::MAX);
+    let next_ms = collector.last_sample().ms().saturating_add(interval_ms);
+    let is_low = budget.is_low(next_ms.max(now_ms));
+    aggregator.registry.set_throttled(is_low);
 }
 
 #[cfg(test)]

@@ -29,6 +29,8 @@ const NOTHING: Scraped = Scraped {
 pub(crate) struct ScrapeMarks {
     groups: Mutex<BTreeMap<u64, Group>>,
     rounds: AtomicI64,
+    /// The time of the last request of a scraper at this generator, in milliseconds since the Unix epoch.
+    requested_ms: AtomicI64,
 }
 
 /// Times are in milliseconds since the Unix epoch.
@@ -85,6 +87,17 @@ impl ScrapeMarks {
             counted_before_ms: one.counted_before_ms.min(other.counted_before_ms),
             started_until_ms: one.started_until_ms.min(other.started_until_ms),
         })
+    }
+
+    /// Notes the request of a scraper.
+    pub(crate) fn note_request(&self, now_ms: i64) {
+        self.requested_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    /// Returns whether a scraper was still expected at a time, or has come since.
+    pub(crate) fn had_scraper_at_or_after(&self, time_ms: i64) -> bool {
+        let requested_ms = self.requested_ms.load(Ordering::Relaxed);
+        requested_ms > 0 && requested_ms.saturating_add_unsigned(PATIENCE_MS) >= time_ms
     }
 
     /// Returns the number of a new round.

@@ -254,3 +254,40 @@ async fn cursor_is_written_once_for_a_collection_with_or_without_a_request() {
         assert_eq!(destination.requests.lock().len(), requests);
     }
 }
+
+#[tokio::test]
+async fn only_the_generator_sets_the_label_of_fallback_series() {
+    let (destination, url) = TestDestination::start([]).await;
+    let fixture = start(vec![endpoint_of_ones(&url)], false);
+    let writer = fixture.writer("acme");
+    let fallback = [("spanmill_fallback".to_owned(), "g-1".to_owned())];
+    for external in [&[][..], &fallback] {
+        let mut append = writer.append(external, "traceID");
+        let mut labels = LabelSetBuf::new();
+        labels.push("spanmill_fallback", "span");
+        append.label_set(labels.finish());
+        append.series(
+            Series {
+                name: "calls",
+                le: None,
+            },
+            &[point(1.0)],
+            None,
+        );
+        append.commit();
+        fixture.flush().await;
+    }
+    let sent = destination
+        .series()
+        .concat()
+        .into_iter()
+        .map(|(labels, _)| labels);
+    let ordinary = "__name__=calls exported_spanmill_fallback=span";
+    assert_eq!(
+        Vec::from_iter(sent),
+        [
+            ordinary.to_owned(),
+            format!("{ordinary} spanmill_fallback=g-1")
+        ]
+    );
+}
