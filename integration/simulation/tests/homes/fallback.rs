@@ -320,6 +320,18 @@ fn tenant_that_is_switched_off_or_scraped_waits_for_the_majority() {
 }
 
 #[test]
+fn generator_that_was_cut_off_without_spans_writes_no_fallback_series_when_it_returns() {
+    let mut outage = Outage::begin(|_| ());
+    outage.cluster.heal(&[1, 2, 3]);
+    outage.cluster.split(&[3]);
+    assert_eq!(outage.run(40_000, |_| ()), 0);
+    outage.cluster.heal(&[1, 2, 3]);
+    outage.cluster.wait(10_000);
+    assert_eq!(outage.cluster.destination.fallback.spans(None), 0);
+    outage.end();
+}
+
+#[test]
 fn generator_that_is_short_of_cpu_begins_no_fallback_series() {
     let mut outage = Outage::begin(|_| ());
     let tick = |cluster: &Cluster| {
@@ -352,14 +364,16 @@ fn fallback_series_exist_only_while_they_have_memory() {
 
 #[test]
 fn limit_of_the_tenant_applies_to_the_fallback_series_of_a_generator() {
-    // Half of a small limit is the reserve for overflow series.
+    // Half of this limit is the reserve, of which the one service needs one overflow series. It gets four of the other
+    // five places, because the last is kept for a service that has none.
     let mut outage = Outage::begin(|config| config.max_active_series = 10);
     assert_eq!(outage.run(50_000, |_| ()), 2);
     for tenant in &outage.cluster.tenants {
         let live = outage.cluster.destination.fallback.live();
         let names = Vec::from_iter(live.filter(|it| it.1 == *tenant).map(|it| &*it.2));
-        assert!(
-            (2..=6).contains(&names.len()) && names.contains(&OVERFLOW),
+        assert_eq!(
+            (names.len(), names.contains(&OVERFLOW)),
+            (5, true),
             "{names:?}"
         );
     }

@@ -185,10 +185,12 @@ impl Homes {
         self.state.memory.is_waiting(tenant)
     }
 
-    /// Returns the number of series in which this generator counts increments for a tenant's home.
+    /// Returns the number of series in which this generator counts a tenant's increments, and of its fallback series.
     pub fn helper_series(&self, tenant: &TenantId) -> u64 {
         let helper = self.tenants.get(tenant).filter(|it| !it.is_home());
-        helper.map_or(0, |it| it.registry().active().series)
+        helper.map_or(0, |it| {
+            it.registry().active().series + it.fallback().series()
+        })
     }
 
     /// Does what is due for all tenants. Call this from one thread, after each [stretched](Throttle::stretch)

@@ -41,14 +41,13 @@ impl Homes {
         self.report_lack_of_memory(tenant);
     }
 
-    /// Reserves memory for as many fallback series as the instance has ordinary ones or increments.
+    /// Reserves memory for the fallback series, or for as many as the instance has ordinary ones or increments.
     fn reserve_fallback(&self, instance: &Instance, now: Instant) -> Option<Reservation> {
-        let (series, now) = (
-            instance.registry().active().series,
-            self.state.voter.time(now),
-        );
-        let exist = instance.fallback().has_series();
-        self.state.memory.reserve_fallback(series, exist, now)
+        let (existing, now) = (instance.fallback().series(), self.state.voter.time(now));
+        // A helper frees idle label sets long before their series end.
+        let series = instance.registry().active().series.max(existing);
+        let memory = &self.state.memory;
+        memory.reserve_fallback(series, existing > 0, now)
     }
 
     fn report_lack_of_memory(&self, tenant: &TenantId) {
@@ -75,7 +74,8 @@ impl Entry {
         if fallback.is_on() {
             // The home's verdict must not miss these spans for a long interval.
             let patience = instance.config().collection_interval.min(FALLBACK_DELAY);
-            if !is_wanted || has_quorum && age >= patience {
+            // A generator that was cut off without spans must not begin series once it gets some again.
+            if !is_wanted || has_quorum && (age >= patience || !fallback.has_series()) {
                 fallback.end(&homes.tenants);
             }
         } else if let Some(overdue) = age.checked_sub(FALLBACK_DELAY)

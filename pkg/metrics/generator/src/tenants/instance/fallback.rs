@@ -4,7 +4,7 @@
 //! with the process. [`Homes`](crate::Homes) decides when they begin and end. See docs/internals/adr/0100-fallback-series.md.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -25,9 +25,9 @@ use crate::usage::Meter;
 pub(super) struct Fallback {
     /// It is locked before the locks of the instance.
     series: Mutex<Option<Box<Series>>>,
-    /// Whether `series` is set, and whether it has any. Ticks must not wait for a collection.
+    /// Whether `series` is set, and how many it has. Ticks must not wait for a collection.
     is_on: AtomicBool,
-    has_series: AtomicBool,
+    count: AtomicU64,
     /// The start of the instance, in milliseconds since the Unix epoch.
     started_ms: i64,
 }
@@ -51,7 +51,7 @@ impl Fallback {
         Self {
             series: Mutex::default(),
             is_on: AtomicBool::new(false),
-            has_series: AtomicBool::new(false),
+            count: AtomicU64::new(0),
             started_ms,
         }
     }
@@ -65,7 +65,12 @@ impl FallbackHandle<'_> {
 
     /// Returns whether there are fallback series that have not ended.
     pub(crate) fn has_series(self) -> bool {
-        self.0.fallback.has_series.load(Ordering::Relaxed)
+        self.series() > 0
+    }
+
+    /// Returns the number of these series after their last collection.
+    pub(crate) fn series(self) -> u64 {
+        self.0.fallback.count.load(Ordering::Relaxed)
     }
 
     /// Returns whether the instance may have counts that are older than this.
@@ -114,11 +119,10 @@ impl FallbackHandle<'_> {
         let former = series.apply_settings(instance);
         let rejected = series.add_increments(instance);
         series.collect(instance, tenants, former.as_ref(), CollectionKind::Periodic);
-        let has_series = !series.aggregator.registry.is_empty();
-        instance
-            .fallback
-            .has_series
-            .store(has_series, Ordering::Relaxed);
+        let registry = &series.aggregator.registry;
+        // A series that is no longer active may still lack its staleness marker.
+        let count = registry.active().series.max((!registry.is_empty()).into());
+        instance.fallback.count.store(count, Ordering::Relaxed);
         rejected
     }
 
@@ -130,7 +134,7 @@ impl FallbackHandle<'_> {
             return 0;
         };
         fallback.is_on.store(false, Ordering::Relaxed);
-        fallback.has_series.store(false, Ordering::Relaxed);
+        fallback.count.store(0, Ordering::Relaxed);
         series.collect(self.0, tenants, None, CollectionKind::End)
     }
 }
