@@ -7,6 +7,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod fallback_series;
 mod files;
 mod grafana;
 mod jaeger_monitor;

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod cpu_shortage;
+mod fallback_series;
 mod full_generators;
 mod growth;
 mod large_state;

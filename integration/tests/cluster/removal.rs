@@ -134,7 +134,9 @@ fn spans_are_left_despite_a_bucket_until_their_tenant_uses_it() -> anyhow::Resul
 fn counts_without_a_majority_are_reported_and_delivered_as_the_log_advises() -> anyhow::Result<()> {
     Network::run(async |mut network| {
         let (prometheus, destination) = start_prometheus(&network).await?;
-        let mut cluster = start(&mut network, &[&destination]).await?;
+        // On a slow machine, fallback series could take these counts.
+        let waits = "overrides: {defaults: {metrics_generator: {fallback_series: false}}}";
+        let mut cluster = start(&mut network, &[&destination, waits]).await?;
         has_spans(&prometheus, 100).await?;
         for generator in &mut cluster.generators[1..] {
             generator.kill().await?;

@@ -1,5 +1,6 @@
 //! A cluster under light load with faults, judged by the samples in a real Prometheus.
 
+mod fallback;
 mod load;
 mod membership;
 mod stored_calls;
@@ -22,6 +23,8 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const PROMISED_GAP: Duration = INTERVAL.saturating_add(Duration::from_secs(5));
 /// How long a tenant waits for a generator without which its counters would start at 0.
 pub(super) const RETURN_TIME: Duration = Duration::from_secs(70);
+/// How long a generator lacks a majority before it writes fallback series.
+pub(super) const FALLBACK_DELAY: Duration = Duration::from_secs(30);
 /// The most spans that a tenant sends in one interval.
 pub(super) const INTERVAL_SPANS: u64 =
     (INTERVAL.as_millis() / PACE.as_millis()) as u64 * REQUEST_SPANS;
@@ -72,7 +75,7 @@ pub(super) struct Scenario {
 /// The figures of all tenants since the previous verdict.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
-    acknowledged: u64,
+    pub(super) acknowledged: u64,
     counted: u64,
     /// Spans above those that their tenant sent.
     surplus: u64,

@@ -1,7 +1,7 @@
 //! Chaos test: rounds of two random faults at a time, under load, judged by a real Prometheus. Only a crash may lose
-//! spans without a report, and samples continue while most voters work.
+//! spans without a report, and samples continue while most voters work. Without them, fallback series do.
 //!
-//! `make test-full` runs two fixed rounds. `make soak-faults` runs rounds for `SPANMILL_SOAK_DURATION`.
+//! `make test-full` runs three fixed rounds. `make soak-faults` runs rounds for `SPANMILL_SOAK_DURATION`.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -19,7 +19,9 @@ use spanmill_integration::{Network, Node, RemoteWriteSink, eventually};
 use tempfile::NamedTempFile;
 use tokio::time::sleep;
 
-use crate::cluster::scenario::{Id, Layout, RETURN_TIME, Scenario, Traffic};
+use crate::cluster::scenario::{
+    FALLBACK_DELAY, INTERVAL, Id, Layout, RETURN_TIME, Scenario, Traffic,
+};
 
 const SETTINGS: &str = "
 memberlist: {secret_keys: [AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=]}
@@ -36,6 +38,12 @@ const TENANTS: &[Id] = &["acme", "pinned", "spread"];
 
 const GENERATORS: &[Id] = &["g1", "g2", "g3", "g4", "g5"];
 const ZONES: [&[Id]; 3] = [&["g1", "g2"], &["g3", "g4"], &["g5"]];
+
+/// No zone reaches the generators of another, and distributors reach all.
+const SPLIT_IN_THREE: [Fault; 2] = [
+    Fault::Cut(ZONES[0], Direction::Both, Peers::Generators, Traffic::All),
+    Fault::Cut(ZONES[1], Direction::Both, Peers::Generators, Traffic::All),
+];
 
 /// A fault. Lasting faults sort first, so that the others happen during them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,6 +97,8 @@ fn only_a_crash_loses_spans_without_a_report() -> anyhow::Result<()> {
             .await?;
         let cut = Fault::Cut(ZONES[0], Direction::To, Peers::AllNodes, Traffic::Grpc);
         soak.round([cut, Fault::Outage(&["g1"])], 2).await?;
+        // Without a pause, or the other zones could replace the voters of the first.
+        soak.round(SPLIT_IN_THREE, 0).await?;
         while start.elapsed() < duration {
             let mut faults = [(); 2].map(|()| Fault::random(&mut random));
             faults.sort();
@@ -217,6 +227,14 @@ impl Soak {
                 progress = self.cluster.counts_after(rest).await;
             }
             progress.context("during the faults")?;
+        } else if (faults, seconds) == (SPLIT_IN_THREE, 0) {
+            self.cluster.counts_in_fallback_series().await?;
+        } else if faults
+            .iter()
+            .all(|it| matches!(it, Fault::Cut(..) | Fault::Outage(_)))
+        {
+            // Whether any generator gets spans is open. If one does, the verdict includes its fallback series.
+            sleep(FALLBACK_DELAY + 5 * INTERVAL).await;
         }
         for fault in faults {
             self.repair(fault).await?;
@@ -228,6 +246,7 @@ impl Soak {
         }
         self.cluster.wait_until_healthy().await?;
         self.cluster.counts_after(Duration::ZERO).await?;
+        self.cluster.wait_for_end_of_fallback_series().await?;
         self.cluster.judge().await?;
         self.sink.check_protocol()
     }

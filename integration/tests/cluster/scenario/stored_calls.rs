@@ -18,6 +18,8 @@ pub(super) struct StoredCalls {
     pub(super) sample_times: Vec<f64>,
     /// The times at which that series rose.
     pub(super) rise_times: Vec<f64>,
+    /// The times at which any fallback series with that span name rose, unsorted.
+    pub(super) fallback_rise_times: Vec<f64>,
 }
 
 impl StoredCalls {
@@ -45,9 +47,13 @@ impl StoredCalls {
                 self.falls
                     .push(format!("{name} from {previous} to {value} at {time}"));
             }
-            if is_ordinary && name == STEADY_NAME && index > 0 {
+            let rise = (value > previous).then_some(time);
+            if name == STEADY_NAME && index > 0 && is_ordinary {
                 self.sample_times.push(time);
-                self.rise_times.extend((value > previous).then_some(time));
+                self.rise_times.extend(rise);
+            } else if name == STEADY_NAME {
+                self.fallback_rise_times
+                    .extend(rise.filter(|_| !is_ordinary));
             }
             previous = value;
         }

@@ -2,6 +2,7 @@
 
 mod discrepancies;
 mod environments;
+mod fallback;
 mod idle_series;
 mod namespaces;
 mod outside_caller;

@@ -351,3 +351,39 @@ async fn baselines_do_not_move_while_samples_are_pending() {
     assert!(!delivered.is_empty() && writer.export_baselines().is_empty());
     assert_eq!(writer.tenant.import_baselines(&delivered), None);
 }
+
+/// A home steps down, writes fallback series, and becomes the home again.
+#[tokio::test]
+async fn fallback_series_have_their_own_baselines_and_keep_those_of_the_home() {
+    let (destination, settings) = OtlpDestination::start("delta").await;
+    let fixture = start(vec![settings], false);
+    let writer = fixture.writer("acme");
+    let write_fallback = |time_ms, value| {
+        let label = [("spanmill_fallback".to_owned(), "g-1".to_owned())];
+        let collection = Collection {
+            append: writer.append(&label, "traceID"),
+            time_ms,
+            is_new: false,
+        };
+        collection.row(&[]).counter(value).commit();
+    };
+    write_counter(&writer, 10, 1.0);
+    fixture.flush().await;
+    let baselines = writer.export_baselines();
+    for (time_ms, value) in [(20, 0.0), (30, 4.0), (40, 12.0)] {
+        write_fallback(time_ms, value);
+    }
+    fixture.flush().await;
+    writer.take_over(45, &baselines);
+    write_fallback(45, 12.0);
+    write_fallback(46, ENDED);
+    write_counter(&writer, 50, 3.0);
+    fixture.flush().await;
+    let want = [
+        "2..10 1",
+        "spanmill_fallback=g-1 20..30 4",
+        "spanmill_fallback=g-1 30..40 8",
+        "10..50 2",
+    ];
+    assert_eq!(destination.take(), increases(&want));
+}
