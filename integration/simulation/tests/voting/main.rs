@@ -56,27 +56,30 @@ fn each_epoch_has_one_successor_although_a_volume_is_lost() {
 }
 
 #[test]
-fn voter_that_returns_empty_on_the_other_side_of_a_split_gives_it_no_quorum() {
+fn voters_that_return_empty_on_the_other_side_of_a_split_give_it_no_quorum() {
     for seed in seeds(20) {
         let generators = 3 + seed as usize % 3;
         let mut cluster = Cluster::new(seed, generators);
-        // With the mover, the minority has most voters, or half of them and all witnesses.
-        let mover = (generators - 1) / 2;
-        let in_majority = |node| (mover..generators).contains(&node);
+        // With the first mover, the minority has most voters, or half of them and all witnesses.
+        let first_mover = (generators - 1) / 2;
+        let in_majority = |node| (first_mover..generators).contains(&node);
         let mut sides: Vec<_> = (0..cluster.nodes.len()).map(in_majority).collect();
-        // Two successors keep the majority working without the mover.
+        // Two successors keep the majority working without the movers.
         for _ in 0..2 {
             cluster.join(true);
         }
         sides.extend([true; 2]);
         cluster.split(&sides);
         cluster.run(20 * SECOND);
-        sides[mover] = false;
-        cluster.split(&sides);
-        cluster.lose_volume(mover);
-        cluster.run(20 * SECOND);
-        let writes = (0..sides.len()).map(|node| cluster.can_write(node));
-        assert_eq!(writes.collect::<Vec<_>>(), sides);
+        // It is enough that one of the earlier voters stays behind.
+        for mover in first_mover..generators - 1 {
+            sides[mover] = false;
+            cluster.split(&sides);
+            cluster.lose_volume(mover);
+            cluster.run(20 * SECOND);
+            let writes = (0..sides.len()).map(|node| cluster.can_write(node));
+            assert_eq!(writes.collect::<Vec<_>>(), sides);
+        }
         cluster.heal();
     }
 }
