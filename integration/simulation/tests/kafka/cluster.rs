@@ -139,31 +139,37 @@ impl Cluster {
     /// Checks the counts and the samples. Samples may be missing only in `gap`.
     pub(super) fn check(&self, gap: Option<Range<i64>>, max_delay_ms: i64) -> Result<(), String> {
         self.check_counts()?;
-        for (tenant, home) in self.homes.iter().enumerate() {
-            let times = self.times(tenant);
-            let (mut last_ms, end) = (START_MS + INTERVAL_MS, (self.now_ms, times.len(), 0));
-            for &(time_ms, count, delay_ms) in home.samples.iter().chain([&end]) {
-                let until = |time_ms| times.partition_point(|it| *it <= time_ms);
-                let is_excused = gap
-                    .as_ref()
-                    .is_some_and(|it| it.contains(&last_ms) && it.contains(&time_ms));
-                let fault = if count < until(time_ms - TOLERANCE_MS) {
-                    "is too low"
-                } else if count > until(time_ms + TOLERANCE_MS) {
-                    "is too high"
-                } else if delay_ms > max_delay_ms {
-                    "is late"
-                } else if time_ms - last_ms > 20_000 && !is_excused {
-                    "follows a gap"
-                } else {
-                    last_ms = time_ms;
-                    continue;
-                };
-                let (second, truth) = ((time_ms - START_MS) / 1_000, until(time_ms));
-                return Err(format!(
-                    "the sample at {second} s {fault}: {count} of {truth}, after {delay_ms} ms"
-                ));
-            }
+        (0..TENANTS).try_for_each(|tenant| self.check_samples(tenant, gap.as_ref(), max_delay_ms))
+    }
+
+    /// Checks that each sample of a tenant has the records of its time.
+    pub(super) fn check_samples(
+        &self,
+        tenant: usize,
+        gap: Option<&Range<i64>>,
+        max_delay_ms: i64,
+    ) -> Result<(), String> {
+        let (home, times) = (&self.homes[tenant], self.times(tenant));
+        let (mut last_ms, end) = (START_MS + INTERVAL_MS, (self.now_ms, times.len(), 0));
+        for &(time_ms, count, delay_ms) in home.samples.iter().chain([&end]) {
+            let until = |time_ms| times.partition_point(|it| *it <= time_ms);
+            let is_excused = gap.is_some_and(|it| it.contains(&last_ms) && it.contains(&time_ms));
+            let fault = if count < until(time_ms - TOLERANCE_MS) {
+                "is too low"
+            } else if count > until(time_ms + TOLERANCE_MS) {
+                "is too high"
+            } else if delay_ms > max_delay_ms {
+                "is late"
+            } else if time_ms - last_ms > 20_000 && !is_excused {
+                "follows a gap"
+            } else {
+                last_ms = time_ms;
+                continue;
+            };
+            let (second, truth) = ((time_ms - START_MS) / 1_000, until(time_ms));
+            return Err(format!(
+                "the sample at {second} s {fault}: {count} of {truth}, after {delay_ms} ms"
+            ));
         }
         Ok(())
     }
@@ -194,7 +200,8 @@ impl Cluster {
         }
         let watermarks = self.reports.watermarks(self.now_ms);
         for (tenant, home) in self.homes.iter_mut().enumerate() {
-            let mut watermark = watermarks.of(&tenant.to_string());
+            let id = tenant.to_string();
+            let mut watermark = watermarks.of(&id);
             if self.bug == Some(Bug::WritesSpoiledSamples) {
                 watermark.outages = &[];
             }

@@ -1,8 +1,12 @@
 //! A model of a topic, its group, and producers that keep their records while it is down.
 
+use std::ops::Range;
+
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use streams::{Commit, Log, Position};
+
+use super::wrong_clock::WrongClock;
 
 pub(super) const TOPIC: &str = "spans";
 pub(super) const PARTITIONS: usize = 6;
@@ -20,6 +24,11 @@ pub(super) struct Kafka {
     pub(super) lead_ms: i64,
     /// How far all clocks are behind.
     pub(super) lag_ms: i64,
+    /// The clock of the tenant 0.
+    pub(super) wrong_clock: Option<WrongClock>,
+    /// The partitions of each tenant, and the time between its records.
+    pub(super) partitions: [Range<usize>; TENANTS],
+    pub(super) pauses_ms: [i64; TENANTS],
     /// The tenant and the true time of each record, by its id.
     pub(super) truth: Vec<(usize, i64)>,
     /// The number of the cluster.
@@ -63,6 +72,10 @@ impl Kafka {
             is_sending: true,
             lead_ms: 0,
             lag_ms: 0,
+            wrong_clock: None,
+            // The last partition stays idle.
+            partitions: [(); TENANTS].map(|()| 0..PARTITIONS - 1),
+            pauses_ms: [400; TENANTS],
             truth: Vec::new(),
             cluster: 1,
             producers: (0..random.random_range(1..4))
@@ -70,6 +83,11 @@ impl Kafka {
                 .collect(),
             random,
         }
+    }
+
+    /// Keeps records in order even after an outage.
+    pub(super) fn keep_one_producer(&mut self) {
+        self.producers.truncate(1);
     }
 
     pub(super) fn log(&self) -> Log {
@@ -89,13 +107,16 @@ impl Kafka {
         first + older.count() as i64
     }
 
-    /// Lets each producer make a record for each tenant, and deliver what it can. The last partition stays idle.
+    /// Lets each producer make a record for each tenant, and deliver what it can.
     pub(super) fn produce(&mut self, now_ms: i64) {
         for producer in &mut self.producers {
-            for tenant in (0..TENANTS).filter(|_| self.is_sending) {
+            let is_due = |tenant: &usize| self.is_sending && now_ms % self.pauses_ms[*tenant] == 0;
+            for tenant in (0..TENANTS).filter(is_due) {
+                let wrong = self.wrong_clock.as_ref().filter(|_| tenant == 0);
                 // Timestamps are not in order.
                 let timestamp_ms = now_ms - self.lag_ms - self.random.random_range(0..600)
-                    + self.lead_ms * i64::from(self.random.random_bool(0.05));
+                    + self.lead_ms * i64::from(self.random.random_bool(0.05))
+                    + wrong.map_or(0, |it| it.error_ms(now_ms, &mut self.random));
                 let id = self.truth.len();
                 self.truth.push((tenant, now_ms));
                 producer.kept.push(Entry { id, timestamp_ms });
@@ -105,7 +126,8 @@ impl Kafka {
                     if producer.is_collector {
                         entry.timestamp_ms = now_ms.min(entry.timestamp_ms + attempt * 12_000);
                     }
-                    self.logs[self.random.random_range(0..PARTITIONS - 1)]
+                    let partitions = self.partitions[self.truth[entry.id].0].clone();
+                    self.logs[self.random.random_range(partitions)]
                         .0
                         .push(entry);
                 }

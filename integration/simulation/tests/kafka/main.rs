@@ -4,6 +4,7 @@
 
 mod cluster;
 mod kafka;
+mod wrong_clock;
 
 use std::ops::Range;
 

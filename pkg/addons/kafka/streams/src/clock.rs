@@ -174,7 +174,7 @@ impl EventClock {
             }
             if self.is_due()
                 && outage.covers(time_ms)
-                && time_ms <= self.gap_until_ms.max(outage.late_ms)
+                && time_ms <= self.gap_until_ms.max(outage.late_ms_of(watermark.tenant))
             {
                 (self.time_ms, self.sample_ms) = (Some(time_ms + 1), None);
             }

@@ -2,6 +2,8 @@
 //!
 //! See docs/internals/adr/0066-trouble-on-kafkas-side.md. Times are in milliseconds since the Unix epoch.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 
 /// The shortest outage, in milliseconds. Producers retry a shorter one within the usual delay of a clock.
@@ -15,8 +17,11 @@ const MAX_WAIT_MS: i64 = 60_000;
 /// The time without records that shows that a producer has stopped, in milliseconds. SDKs export every 5 s.
 const HOLE_MS: i64 = 10_000;
 
+/// The most late tenants that an outage names, which bounds reports. More of them have a late producer in common.
+const MAX_LATE_TENANTS: usize = 1_000;
+
 /// A time in which a reader could not reach Kafka, so that producers perhaps could not either.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct Outage {
     /// The last contact before it; 0 if it began before the reader started.
     #[prost(int64, tag = "1")]
@@ -30,6 +35,9 @@ pub struct Outage {
     /// The time at which the last records count that have arrived behind newer ones; 0 if all were in order.
     #[prost(int64, tag = "4")]
     pub late_ms: i64,
+    /// That time for each tenant with such records. If this is empty, as up to format 2, `late_ms` applies to all.
+    #[prost(btree_map = "string, int64", tag = "5")]
+    pub late_tenants: BTreeMap<String, i64>,
 }
 
 impl Outage {
@@ -39,8 +47,45 @@ impl Outage {
             from_ms,
             to_ms: now_ms,
             until_ms: now_ms + (length_ms + FIRST_RETRY_MS).min(MAX_WAIT_MS),
-            late_ms: 0,
+            ..Self::default()
         })
+    }
+
+    /// Notes that records of a tenant have arrived behind newer ones, and count at this time.
+    pub(crate) fn note_late(&mut self, tenant: &str, time_ms: i64) {
+        if let Some(late_ms) = self.late_tenants.get_mut(tenant) {
+            *late_ms = time_ms.max(*late_ms);
+        } else if self.late_tenants.len() >= MAX_LATE_TENANTS {
+            self.late_tenants.clear();
+        } else if !self.is_late_for_all() {
+            self.late_tenants.insert(tenant.to_owned(), time_ms);
+        }
+        self.late_ms = self.late_ms.max(time_ms);
+    }
+
+    /// Returns the time at which the last late records of a tenant count; 0 if it has none.
+    pub(crate) fn late_ms_of(&self, tenant: &str) -> i64 {
+        match self.is_late_for_all() {
+            true => self.late_ms,
+            false => self.late_tenants.get(tenant).copied().unwrap_or(0),
+        }
+    }
+
+    /// Adds another report on the same outage.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        self.to_ms = self.to_ms.max(other.to_ms);
+        self.until_ms = self.until_ms.max(other.until_ms);
+        for (tenant, late_ms) in &other.late_tenants {
+            self.note_late(tenant, *late_ms);
+        }
+        if other.is_late_for_all() {
+            self.late_tenants.clear();
+            self.late_ms = self.late_ms.max(other.late_ms);
+        }
+    }
+
+    fn is_late_for_all(&self) -> bool {
+        self.late_ms > 0 && self.late_tenants.is_empty()
     }
 
     /// Returns whether producers may have delayed the records of this time.
@@ -72,6 +117,22 @@ impl Outage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lateness_applies_to_all_tenants_only_if_the_report_names_none() {
+        let mut reported = Outage::new(100_000, 6_000, 106_000).unwrap();
+        let mut known = reported.clone();
+        for number in 0..=MAX_LATE_TENANTS {
+            assert_eq!(known.late_ms_of("other"), 0);
+            reported.note_late(&number.to_string(), 107_000);
+            known.merge(&reported);
+            assert_eq!(known.late_ms_of("0"), 107_000);
+        }
+        reported.note_late("0", 108_000);
+        known.merge(&reported);
+        assert!(reported.late_tenants.is_empty());
+        assert_eq!(known.late_ms_of("other"), 108_000);
+    }
 
     #[test]
     fn only_unusual_holes_and_those_at_the_return_are_explained() {

@@ -43,7 +43,7 @@ pub struct Watermarks<'a> {
     reports: &'a Reports,
     time_ms: i64,
     heard_ms: i64,
-    outages: Vec<Outage>,
+    outages: Vec<&'a Outage>,
     delayed: HashMap<&'a str, i64>,
     /// The streams for which no tenant waits.
     pub lagging: Vec<StreamId>,
@@ -61,7 +61,9 @@ pub struct Watermark<'a> {
     /// The age from which readers skip records; `None` before the first report.
     pub max_backlog_ms: Option<i64>,
     /// The outages in which samples can be wrong.
-    pub outages: &'a [Outage],
+    pub outages: &'a [&'a Outage],
+    /// The tenant's id.
+    pub tenant: &'a str,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -133,7 +135,7 @@ impl Reports {
                 .slowest_ms(|stream| stream.time_ms)
                 .min(self.held_at_ms(now_ms).unwrap_or(i64::MAX)),
             heard_ms: heard_ms.unwrap_or(self.advanced_ms),
-            outages: self.outages.values().copied().collect(),
+            outages: self.outages.values().collect(),
             delayed,
             lagging: lagging.map(|(id, _)| *id).collect(),
             first_ms: self.first_ms,
@@ -150,10 +152,9 @@ impl Reports {
                 true => &mut self.outages,
                 false => &mut self.passed_outages,
             };
-            let known = list.entry(outage.from_ms).or_insert(*outage);
-            known.to_ms = known.to_ms.max(outage.to_ms);
-            known.until_ms = known.until_ms.max(outage.until_ms);
-            known.late_ms = known.late_ms.max(outage.late_ms);
+            list.entry(outage.from_ms)
+                .and_modify(|known| known.merge(outage))
+                .or_insert_with(|| outage.clone());
         }
         for list in [&mut self.outages, &mut self.passed_outages] {
             list.retain(|_, outage| outage.until_ms > oldest_ms);
@@ -231,13 +232,14 @@ impl Reports {
 
 impl Watermarks<'_> {
     /// Returns the watermark of a tenant.
-    pub fn of(&self, tenant: &str) -> Watermark<'_> {
+    pub fn of<'a>(&'a self, tenant: &'a str) -> Watermark<'a> {
         let own_ms = self.delayed.get(tenant).copied().unwrap_or(i64::MAX);
         Watermark {
             time_ms: self.time_ms.min(own_ms),
             heard_ms: self.heard_ms,
             max_backlog_ms: self.reports.max_backlog_ms,
             outages: &self.outages,
+            tenant,
         }
     }
 
@@ -246,6 +248,7 @@ impl Watermarks<'_> {
         let mut all = self
             .outages
             .iter()
+            .copied()
             .chain(self.reports.passed_outages.values());
         all.any(|outage| outage.covers(time_ms))
     }

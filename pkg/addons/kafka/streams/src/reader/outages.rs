@@ -1,5 +1,9 @@
 //! Notes the [`Outage`]s that a reader sees, for its reports. Times are in milliseconds since the Unix epoch.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::TenantId;
+
 use super::timekeeper::MAX_SKEW_MS;
 use super::{Now, Reader};
 use crate::messages::StreamId;
@@ -11,6 +15,21 @@ const REPORTED_MS: i64 = 5 * 60_000;
 /// The time before an outage in which a late record shows that a producer is always late, in milliseconds.
 const SLOW_CLOCK_MS: i64 = 60_000;
 
+/// The tenants of a stream with records that count later than their timestamps.
+#[derive(Debug, Default)]
+pub(super) struct LateTenants {
+    /// The time at which the last such record counts.
+    times_ms: BTreeMap<TenantId, i64>,
+    /// The tenants that had such records just before the last outage.
+    with_slow_clock: BTreeSet<TenantId>,
+}
+
+impl LateTenants {
+    pub(super) fn note(&mut self, tenant: &TenantId, time_ms: i64) {
+        self.times_ms.insert(tenant.clone(), time_ms);
+    }
+}
+
 impl Reader {
     /// Notes that the leader of a stream has not answered since a time. The stream stands there until it does.
     pub fn lose_contact(&mut self, stream: StreamId, since_ms: i64) {
@@ -18,7 +37,9 @@ impl Reader {
             && stream.unreachable_ms.is_none()
         {
             stream.unreachable_ms = Some(since_ms);
-            stream.has_slow_clock = stream.main.timekeeper.late_ms() > since_ms - SLOW_CLOCK_MS;
+            let late = stream.late.times_ms.iter();
+            let recent = late.filter(|(_, late_ms)| **late_ms > since_ms - SLOW_CLOCK_MS);
+            stream.late.with_slow_clock = recent.map(|(tenant, _)| tenant.clone()).collect();
         }
     }
 
@@ -60,11 +81,18 @@ impl Reader {
             .retain(|outage| now.unix_ms < outage.until_ms + REPORTED_MS);
         // Without its start, an outage would claim the late records of a whole backlog.
         for outage in self.outages.iter_mut().filter(|it| it.from_ms > 0) {
-            let streams = self.streams.values().filter(|it| !it.has_slow_clock);
-            let late = streams.map(|stream| stream.main.timekeeper.late_ms());
-            if let Some(late_ms) = late.filter(|late_ms| outage.covers(*late_ms)).max() {
-                outage.late_ms = outage.late_ms.max(late_ms + MAX_SKEW_MS);
+            for late in self.streams.values().map(|stream| &stream.late) {
+                for (tenant, late_ms) in &late.times_ms {
+                    if outage.covers(*late_ms) && !late.with_slow_clock.contains(tenant) {
+                        outage.note_late(tenant.as_str(), late_ms + MAX_SKEW_MS);
+                    }
+                }
             }
+        }
+        for stream in self.streams.values_mut() {
+            let oldest_ms = stream.reported_ms() - SLOW_CLOCK_MS;
+            let late = &mut stream.late.times_ms;
+            late.retain(|_, late_ms| *late_ms > oldest_ms);
         }
     }
 }

@@ -116,7 +116,7 @@ impl Stream {
             behind.waits_since.get_or_insert(now);
         }
         (self.repeat.place, self.repeat.congestion) = (start, None);
-        // A jump of the previous pass belongs to another part of the stream.
+        // The timestamps of the previous pass belong to another part of the stream.
         self.repeat.timekeeper = Timekeeper::default();
         self.pass = Some(Pass {
             repetition: Repetition {

@@ -59,13 +59,14 @@ impl Reader {
         timestamp_ms: i64,
         now: Now,
     ) -> i64 {
-        // A jump may come from a fast clock. Only reading on shows that, and crowded queues have no room for it.
-        let is_crowded = self.bytes >= self.max_bytes / 2
-            && self.max_bytes < self.streams.len() * SMALL_SHARE_BYTES;
+        // The timestamp may come from a fast clock. Only reading on shows that, and crowded queues have no room for it.
+        let is_crowded = self.bytes >= self.max_bytes / 2;
+        let has_small_share = self.max_bytes < self.streams.len() * SMALL_SHARE_BYTES;
         self.streams.get_mut(&stream).map_or(0, |stream| {
             let place = &mut stream.cursor_mut(cursor).place;
-            if timestamp_ms <= now.unix_ms
-                && (is_crowded || timestamp_ms <= place.time_ms + MAX_SKEW_MS)
+            if is_crowded
+                && timestamp_ms <= now.unix_ms
+                && (has_small_share || timestamp_ms <= place.time_ms + MAX_SKEW_MS)
             {
                 place.time_ms = place.time_ms.max(timestamp_ms);
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use model::TenantId;
 
 use super::feed::Feed;
+use super::outages::LateTenants;
 use super::repetition::Pass;
 use super::timekeeper::{MAX_SKEW_MS, Timekeeper};
 use super::{Cursor, Now, Record, StreamStatus};
@@ -33,8 +34,7 @@ pub(super) struct Stream {
     ended_ms: i64,
     /// The time of the last answer of its leader, while that fails.
     pub(super) unreachable_ms: Option<i64>,
-    /// Whether it had late records before that.
-    pub(super) has_slow_clock: bool,
+    pub(super) late: LateTenants,
 }
 
 #[derive(Debug, Default)]
@@ -89,7 +89,15 @@ impl Stream {
             return false;
         }
         place.position = record.position.next();
-        place.time_ms = timekeeper.read(place.time_ms, record.timestamp_ms, tenant, now);
+        timekeeper.read(place.time_ms, record.timestamp_ms, tenant, now);
+        let record_ms = timekeeper.record_ms();
+        // The second cursor has the time of the tenants that it reads for.
+        if (1..record_ms - MAX_SKEW_MS).contains(&record.timestamp_ms)
+            && let Some(tenant) = tenant
+            && (record.cursor == Cursor::Main || self.wants(record, tenant))
+        {
+            self.late.note(tenant, record_ms);
+        }
         true
     }
 
@@ -170,7 +178,7 @@ impl Stream {
         self.feeds
             .retain(|_, feed| !feed.is_saved() || feed.floor.position > read);
         for cursor in [Cursor::Main, Cursor::Repeat] {
-            self.cursor_mut(cursor).follow_jump(full_bytes, now);
+            self.cursor_mut(cursor).confirm_time(full_bytes, now);
             self.relieve(cursor, full_bytes, now);
         }
         self.plan_pass(round, now.elapsed);
@@ -283,14 +291,10 @@ impl Stream {
 }
 
 impl CursorState {
-    fn follow_jump(&mut self, full_bytes: usize, now: Now) {
+    fn confirm_time(&mut self, full_bytes: usize, now: Now) {
         let is_full = self.was_full || self.bytes >= full_bytes;
-        if let Some(time_ms) = self
-            .timekeeper
-            .finish_jump(is_full, full_bytes, now.elapsed)
-        {
-            self.place.time_ms = self.place.time_ms.max(time_ms);
-        }
+        let time_ms = self.timekeeper.confirm(is_full, full_bytes, now.elapsed);
+        self.place.time_ms = self.place.time_ms.max(time_ms);
     }
 
     /// Notes that it lacks room. Returns whether it has failed to catch up for [`SLOW_TIME`].

@@ -1,10 +1,10 @@
-//! Derives the time of a cursor from the timestamps of records, whose producers may have wrong clocks.
+//! Derives a cursor's watermark from the timestamps of records, whose producers may have wrong clocks.
 //!
-//! A small step forward applies at once. A *jump* is either a pause of all producers or a fast clock, so the cursor
-//! reads on before it follows. If an earlier record comes, the tenants of the jump have a *lead*, which is subtracted
-//! from then on. A record ahead of the cursor keeps its own time, so following a jump by mistake misplaces nothing.
+//! The rule: no record is newer than one that follows it in the log. So a timestamp becomes the cursor's time only after
+//! the cursor has looked ahead, and found no older one. If it finds one, the tenants that were ahead have a *lead*, which
+//! is subtracted from then on. That only makes tenants wait longer, because each record keeps its own time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use model::TenantId;
@@ -14,82 +14,75 @@ use super::Now;
 /// The difference up to which two clocks agree, in milliseconds.
 pub(crate) const MAX_SKEW_MS: i64 = 5_000;
 
-/// How long a cursor with room looks for a record that contradicts a jump.
+/// How long a cursor with room looks ahead.
 const LOOK_AHEAD_TIME: Duration = Duration::from_secs(1);
+
+/// The least distance between the remembered timestamps of a tenant, in milliseconds.
+const HISTORY_STEP_MS: i64 = 1_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Timekeeper {
     /// The time of the last record.
     record_ms: i64,
-    /// The cursor's time, or that of its jump, at the last record that was far behind it.
-    late_ms: i64,
-    jump: Option<Jump>,
-    /// The leads in milliseconds. `None` stands for all records without a tenant.
-    leads: BTreeMap<Option<TenantId>, i64>,
+    /// The times that the cursor will have unless an older record follows, in ascending order.
+    pending: VecDeque<Pending>,
+    /// The size of all records that the cursor has queued.
+    queued_bytes: usize,
+    /// The last tick at which the cursor lacked room.
+    full_at: Duration,
+    /// `None` stands for all records without a tenant.
+    clocks: BTreeMap<Option<TenantId>, TenantClock>,
+}
+
+#[derive(Debug)]
+struct Pending {
+    time_ms: i64,
+    /// [`Timekeeper::queued_bytes`] before its record, and when that was read.
+    read: (usize, Duration),
 }
 
 #[derive(Debug, Default)]
-struct Jump {
-    time_ms: i64,
-    /// The time from which it has advanced only in small steps.
-    steady_since_ms: i64,
-    /// The highest timestamp of each tenant that takes part.
-    timestamps: BTreeMap<Option<TenantId>, i64>,
-    /// The size of the records that were queued since its start.
-    bytes: usize,
-    /// Its time and size before the last further jump, which needs a look ahead of its own.
-    before_last: Option<(i64, usize)>,
-    /// Since when the cursor has room.
-    reads_since: Duration,
+struct TenantClock {
+    /// Its timestamps that are ahead of the cursor's time, in ascending order.
+    history_ms: VecDeque<i64>,
+    lead_ms: i64,
 }
 
 impl Timekeeper {
-    /// Notes a record at a cursor that has `time_ms`, and returns the cursor's next time.
+    /// Notes a record at a cursor that has `time_ms`.
     pub(super) fn read(
         &mut self,
         time_ms: i64,
         timestamp_ms: i64,
         tenant: Option<&TenantId>,
         now: Now,
-    ) -> i64 {
+    ) {
         let front_ms = self.front_ms(time_ms);
         // A timestamp in the future is certainly wrong. The present time instead would make the record wait for the
         // whole backlog.
         if timestamp_ms > now.unix_ms + MAX_SKEW_MS {
             self.record_ms = if front_ms > 0 { front_ms } else { now.unix_ms };
-            return time_ms;
+            return;
         }
         let timestamp_ms = timestamp_ms.min(now.unix_ms);
+        let clock = self.clocks.entry(tenant.cloned()).or_default();
+        if let Some(late_ms) = clock.late_time_ms(time_ms, timestamp_ms) {
+            self.record_ms = late_ms;
+            return;
+        }
         self.record_ms = timestamp_ms.max(time_ms);
-        // A record without a timestamp, or from a slow clock, is no evidence against a jump.
-        if timestamp_ms <= (time_ms - MAX_SKEW_MS).max(0) {
-            if timestamp_ms > 0 {
-                self.late_ms = time_ms;
-            }
-            return time_ms;
-        }
-        let mut corrected_ms = timestamp_ms;
+        let lead_ms = clock.lead_ms * i64::from(timestamp_ms > front_ms + MAX_SKEW_MS);
+        clock.note(timestamp_ms);
         if timestamp_ms < front_ms - MAX_SKEW_MS {
-            self.contradict_jump(timestamp_ms);
-            self.jump.take_if(|_| timestamp_ms <= time_ms + MAX_SKEW_MS);
-        } else if timestamp_ms > front_ms + MAX_SKEW_MS {
-            corrected_ms -= self.leads.get(&tenant.cloned()).unwrap_or(&0);
+            self.go_back(timestamp_ms);
+        } else if timestamp_ms - lead_ms > front_ms {
+            let read = (self.queued_bytes, now.elapsed);
+            self.pending.pop_back_if(|last| last.read == read);
+            self.pending.push_back(Pending {
+                time_ms: timestamp_ms - lead_ms,
+                read,
+            });
         }
-        if corrected_ms <= time_ms + MAX_SKEW_MS {
-            return corrected_ms.max(time_ms);
-        }
-        let jump = self.jump.get_or_insert_with(|| Jump {
-            reads_since: now.elapsed,
-            ..Jump::default()
-        });
-        if corrected_ms > jump.time_ms + MAX_SKEW_MS {
-            jump.before_last = (jump.time_ms > 0).then_some((jump.time_ms, jump.bytes));
-            jump.steady_since_ms = corrected_ms;
-        }
-        jump.time_ms = jump.time_ms.max(corrected_ms);
-        let highest_ms = jump.timestamps.entry(tenant.cloned()).or_default();
-        *highest_ms = timestamp_ms.max(*highest_ms);
-        time_ms
     }
 
     /// Returns the time at which the last record counts.
@@ -97,66 +90,83 @@ impl Timekeeper {
         self.record_ms
     }
 
-    pub(super) fn late_ms(&self) -> i64 {
-        self.late_ms
-    }
-
-    /// Forgets the jump and the leads, because the cursor has a certain time.
+    /// Forgets all timestamps and leads, because the cursor has a certain time.
     pub(super) fn settle(&mut self) {
-        self.jump = None;
-        self.leads.clear();
+        self.pending.clear();
+        self.clocks.clear();
     }
 
-    /// Returns the time that a cursor will have unless a record contradicts it.
+    /// Returns the time that a cursor will have unless an older record follows.
     pub(super) fn front_ms(&self, time_ms: i64) -> i64 {
-        self.jump
-            .as_ref()
-            .map_or(time_ms, |jump| jump.time_ms.max(time_ms))
+        let last = self.pending.back();
+        last.map_or(time_ms, |last| last.time_ms.max(time_ms))
     }
 
     pub(super) fn note_queued(&mut self, bytes: usize) {
-        if let Some(jump) = &mut self.jump {
-            jump.bytes += bytes;
-        }
+        self.queued_bytes += bytes;
     }
 
-    /// Ends a jump and returns its time, once its records alone fill the queues or the cursor has read on for long.
-    pub(super) fn finish_jump(
-        &mut self,
-        is_full: bool,
-        full_bytes: usize,
-        now: Duration,
-    ) -> Option<i64> {
+    /// Returns the latest time from which the cursor has read on for long, or for half of `full_bytes`. The other half
+    /// of its queues is for the records that homes take meanwhile.
+    pub(super) fn confirm(&mut self, is_full: bool, full_bytes: usize, now: Duration) -> i64 {
         // A full cursor cannot read on, so this time does not count as looking ahead.
         if is_full {
-            self.jump.as_mut()?.reads_since = now;
+            self.full_at = now;
         }
-        let is_due =
-            |jump: &mut Jump| jump.bytes >= full_bytes || now >= jump.reads_since + LOOK_AHEAD_TIME;
-        let mut jump = self.jump.take_if(is_due)?;
-        let Some((time_ms, bytes)) = jump.before_last.take() else {
-            return Some(jump.time_ms);
+        let is_due = |Pending {
+                          read: (bytes, at), ..
+                      }: &mut Pending| {
+            self.queued_bytes - *bytes >= full_bytes / 2
+                || now >= self.full_at.max(*at) + LOOK_AHEAD_TIME
         };
-        (jump.bytes, jump.reads_since) = (jump.bytes - bytes, now);
-        self.jump = Some(jump);
-        Some(time_ms)
+        let due = std::iter::from_fn(|| self.pending.pop_front_if(is_due));
+        due.last().map_or(0, |last| last.time_ms)
     }
 
-    fn contradict_jump(&mut self, timestamp_ms: i64) {
-        let Some(jump) = &mut self.jump else { return };
-        // A new cursor reads a whole backlog as a jump. If that has passed this record's time in small steps, the record
-        // is late, as it would be for a cursor that had followed them.
-        if jump.steady_since_ms <= timestamp_ms + MAX_SKEW_MS {
-            self.late_ms = jump.time_ms;
+    /// Lowers all later times to that of a record which has followed them.
+    fn go_back(&mut self, timestamp_ms: i64) {
+        let first = self.pending.partition_point(|it| it.time_ms < timestamp_ms);
+        self.pending.truncate(first + 1);
+        if let Some(last) = self.pending.back_mut() {
+            last.time_ms = timestamp_ms;
         }
-        (jump.time_ms, jump.steady_since_ms) = (timestamp_ms, timestamp_ms);
-        jump.before_last = None;
-        let ahead = jump
-            .timestamps
-            .extract_if(.., |_, highest_ms| *highest_ms > timestamp_ms + MAX_SKEW_MS);
-        for (tenant, highest_ms) in ahead {
-            let lead_ms = self.leads.entry(tenant).or_default();
-            *lead_ms = (highest_ms - timestamp_ms).max(*lead_ms);
+        for clock in self.clocks.values_mut() {
+            let lead_ms = clock.history_ms.back().map_or(0, |it| it - timestamp_ms);
+            if lead_ms > MAX_SKEW_MS {
+                clock.lead_ms = clock.lead_ms.max(lead_ms);
+            }
         }
+    }
+}
+
+impl TenantClock {
+    /// Returns the time at which a record counts if it is late: the cursor or its own tenant has passed its timestamp.
+    fn late_time_ms(&mut self, time_ms: i64, timestamp_ms: i64) -> Option<i64> {
+        while self.history_ms.pop_front_if(|it| *it < time_ms).is_some() {}
+        let last_ms = self.history_ms.back().copied().unwrap_or(time_ms);
+        // A few fast timestamps are far ahead and close together. Right ones cover the time in between.
+        let from_ms = timestamp_ms + MAX_SKEW_MS;
+        let is_passed = |first_ms: &i64| last_ms - first_ms > first_ms - from_ms;
+        let is_late = timestamp_ms <= (time_ms - MAX_SKEW_MS).max(0)
+            || self
+                .history_ms
+                .get(self.until(from_ms))
+                .is_some_and(is_passed);
+        is_late.then_some(last_ms)
+    }
+
+    /// Notes a timestamp that is not late, and forgets those that it shows to be fast.
+    fn note(&mut self, timestamp_ms: i64) {
+        self.history_ms
+            .truncate(self.until(timestamp_ms + MAX_SKEW_MS));
+        let last = self.history_ms.back();
+        if last.is_none_or(|last_ms| timestamp_ms >= last_ms + HISTORY_STEP_MS) {
+            self.history_ms.push_back(timestamp_ms);
+        }
+    }
+
+    /// Returns the number of remembered timestamps up to a time.
+    fn until(&self, time_ms: i64) -> usize {
+        self.history_ms.partition_point(|it| *it <= time_ms)
     }
 }

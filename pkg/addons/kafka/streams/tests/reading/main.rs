@@ -170,6 +170,25 @@ fn stream_ignores_a_fast_clock_wherever_its_queue_ends() {
 }
 
 #[test]
+fn stream_remembers_a_fast_clock_that_fills_its_queue_alone() {
+    let mut world = World::new();
+    let start_ms = world.now_ms;
+    for index in 0..200 {
+        let is_fast = index != 1;
+        world.now_ms = start_ms + 100_000 * i64::from(is_fast) + STEP_MS * index;
+        world.append(usize::from(is_fast));
+    }
+    world.now_ms += 200_000;
+    let mut process = world.start_reader();
+    world.run(&mut process, 1_500, |_| ());
+    world.now_ms += 1_000;
+    let report = process.read(&world, 0).remove(0).request.report.unwrap();
+    let read_ms = start_ms + STEP_MS * process.reader.position(STREAM).unwrap().offset;
+    let time_ms = report.streams[0].time_ms;
+    assert!((start_ms + 1_000..=read_ms).contains(&time_ms), "{time_ms}");
+}
+
+#[test]
 fn usage_counts_a_record_once_after_a_lost_answer_and_a_new_reader() {
     let mut world = World::new();
     let mut first = world.start_reader();
@@ -217,6 +236,7 @@ fn formats_do_not_change() {
         to_ms: 2,
         until_ms: 3,
         late_ms: 4,
+        ..Outage::default()
     });
     let mut positions = Positions::default();
     for generation in [1, 2] {
@@ -243,6 +263,11 @@ fn formats_do_not_change() {
     ] {
         checked.unwrap();
     }
+
+    // So does version 3.
+    let outage = &mut request.report.as_mut().unwrap().outages[0];
+    outage.late_tenants.insert("0".to_owned(), 4);
+    check("records-request", 3, &request.encode_to_vec()).unwrap();
 }
 
 /// Returns a push with one record for each timestamp and time, from the offset 300 on.
