@@ -346,3 +346,17 @@ fn large_increments_with_long_labels_reach_a_home_that_has_room() -> Result<(), 
     (0..1_400).for_each(|name| run.push(0, name, 2));
     run.check_counts(0)
 }
+
+#[test]
+fn helper_accepts_pushes_of_a_large_tenant_that_has_stopped_growing() -> Result<(), String> {
+    let mut run = Run::new(4, 3, false);
+    run.add_tenant(1, 1_400);
+    run.wait(INTERVAL_MS + 2_000)?;
+    run.fill(1, 70);
+    for name in 0..50 {
+        run.push(0, name, 2);
+        run.wait(TICK_MS)?;
+    }
+    assert_eq!(run.rejected, 0);
+    run.check_counts(0)
+}

@@ -3,6 +3,7 @@
 
 pub(crate) mod cgroup;
 mod process_memory;
+mod tenant_sizes;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use server::MemoryBudget;
 use telemetry::{MetricsRegistry, gauge_value};
 
 pub use self::process_memory::ProcessMemory;
+use self::tenant_sizes::TenantSizes;
 use crate::ShutdownGroup;
 
 /// How often memory use is measured, in total and by tenant.
@@ -96,6 +98,25 @@ impl MemoryThresholds {
         (series.unwrap_or(0) * COLLECTION_BYTES_PER_SERIES).saturating_sub(free)
     }
 
+    /// Returns the share of requests to reject for each tenant while the process has `used` bytes. Only a tenant that
+    /// grows must also leave the `room` for a collection.
+    fn rejections(self, used: u64, room: u64, sizes: &TenantSizes) -> Vec<(TenantId, f64)> {
+        let rates_at = |used| match used > self.soft {
+            true => rejection_rates(self.pressure(used), sizes.usage.clone()),
+            false => Vec::new(),
+        };
+        // Both lists have the same order, and this one is shorter.
+        let mut without_room = rates_at(used).into_iter();
+        let rates = rates_at(used + room).into_iter().filter_map(|with_room| {
+            let without_room = without_room.next();
+            match sizes.is_growing(&with_room.0) {
+                true => Some(with_room),
+                false => without_room,
+            }
+        });
+        rates.collect()
+    }
+
     /// Returns the memory pressure: 0 up to the soft threshold, 1 at the hard one.
     fn pressure(self, resident: u64) -> f64 {
         let above = resident.saturating_sub(self.soft) as f64;
@@ -147,8 +168,8 @@ pub fn watch(
     }
     background.tasks.spawn_thread("memory-watch", move || {
         let (mut is_short, mut pause) = (false, CHECK_INTERVAL);
-        let (mut known, mut known_since, mut known_at) = (Vec::new(), None, 0);
-        let mut refreshed = Instant::now();
+        let (mut sizes, mut known_at) = (TenantSizes::default(), 0);
+        let (mut refreshed, mut checked) = (Instant::now(), Instant::now());
         while !shutdown.wait_blocking(pause) {
             if refreshed.elapsed() >= LIMIT_INTERVAL {
                 memory.refresh();
@@ -167,25 +188,21 @@ pub fn watch(
             scheduler.set_available_memory(thresholds.for_jobs(others + reserved));
             metrics.jobs.set(gauge_value(jobs));
             // Jobs give way themselves. Tenants with many series are not to blame for them.
-            let pressure_with = |known: &[_]| {
-                thresholds.pressure(others + thresholds.for_collection(known, homes.is_some()))
-            };
+            let room =
+                |sizes: &TenantSizes| thresholds.for_collection(&sizes.usage, homes.is_some());
             let is_old = |since: Instant| since.elapsed() >= CHECK_INTERVAL;
             // Reading all tenants takes time, so a process of constant size does it only under pressure.
             let has_changed =
                 others > thresholds.hard / 3 && others.abs_diff(known_at) > thresholds.limit / 64;
-            if has_changed || pressure_with(&known) > 0.0 && known_since.is_none_or(is_old) {
-                (known, known_since, known_at) = (
-                    usage_by_tenant(generator.as_ref()),
-                    Some(Instant::now()),
-                    others,
-                );
+            let lacks_room = others + room(&sizes) > thresholds.soft;
+            let now = Instant::now();
+            if has_changed || lacks_room && sizes.measured_at.is_none_or(is_old) {
+                sizes.measure(generator.as_ref(), now);
+                known_at = others;
             }
-            let pressure = pressure_with(&known);
-            let rejection_rates = match pressure > 0.0 {
-                true => rejection_rates(pressure, known.clone()),
-                false => Vec::new(),
-            };
+            let room = room(&sizes);
+            let rejection_rates = thresholds.rejections(others, room, &sizes);
+            sizes.note_rejections(&rejection_rates, now - std::mem::replace(&mut checked, now));
             budget.set_rejection_rates(&rejection_rates);
             if resident >= thresholds.hard {
                 budget.reject_all();
@@ -197,9 +214,13 @@ pub fn watch(
                 .throttled_tenants
                 .set(gauge_value(rejection_rates.len()));
             // Hysteresis: recovery has a lower threshold, so that the log does not flap.
-            let is_enough_again = resident + thresholds.for_collection(&known, homes.is_some())
-                <= thresholds.soft / 10 * 9;
-            if (is_short && is_enough_again) || (!is_short && pressure > 0.0) {
+            let used = if is_short {
+                resident + thresholds.soft / 10
+            } else {
+                others
+            };
+            let rejects = || !thresholds.rejections(used, room, &sizes).is_empty();
+            if is_short != (used > thresholds.soft || rejects()) {
                 is_short = !is_short;
                 log_change(is_short, thresholds, resident, &rejection_rates);
             }
@@ -237,23 +258,6 @@ fn log_change(
     );
 }
 
-/// Returns the memory use of each tenant, as its number of series and waiting spans. Both take
-/// about the same memory.
-fn usage_by_tenant(generator: Option<&Generator>) -> Vec<(TenantId, u64)> {
-    let standings = generator.map(Generator::tenant_loads).unwrap_or_default();
-    let homes = generator.and_then(Generator::homes);
-    standings
-        .into_iter()
-        .map(|(tenant, standing)| {
-            let as_helper = homes.as_ref().map_or(0, |it| it.helper_series(&tenant));
-            (
-                tenant,
-                standing.active_series + as_helper + standing.waiting_spans,
-            )
-        })
-        .collect()
-}
-
 /// Returns the share of requests to reject for each tenant, largest memory users first.
 ///
 /// Only tenants with at least an average share of the total are affected. At a third of the maximum
@@ -283,6 +287,7 @@ fn rejection_rates(
 mod tests {
     use settings::ByteSize;
 
+    use super::tenant_sizes::TenantSize;
     use super::*;
 
     fn usage_by_tenant(of: &[(&str, u64)]) -> Vec<(TenantId, u64)> {
@@ -313,6 +318,57 @@ mod tests {
         assert_eq!((room(200_000), room(1_000_000)), (0, 49_000_000));
         let in_cluster = thresholds.for_collection(&usage_by_tenant(&[("a", 200_000)]), true);
         assert_eq!(in_cluster, 2_800_000);
+    }
+
+    /// Returns the rejected share of a tenant's requests in each second, by its series and the percentage in use.
+    fn rejected_over_time(seconds: impl Iterator<Item = (u64, u64)>) -> Vec<f64> {
+        let (thresholds, mut sizes) = (MemoryThresholds::of(160 << 20), TenantSizes::default());
+        let (tenant, mut now, second) =
+            (TenantId::single(), Instant::now(), Duration::from_secs(1));
+        let rates = seconds.map(|(usage, percent)| {
+            now += second;
+            let has_series = usage > 0;
+            sizes.update(
+                vec![(tenant.clone(), TenantSize { usage, has_series })],
+                now,
+            );
+            let room = thresholds.for_collection(&sizes.usage, true);
+            let rates = thresholds.rejections(thresholds.limit / 100 * percent, room, &sizes);
+            sizes.note_rejections(&rates, second);
+            rates.first().map_or(0.0, |(_, rate)| *rate)
+        });
+        rates.collect()
+    }
+
+    #[test]
+    fn room_for_a_collection_rejects_only_a_tenant_that_grows() {
+        // Each case has the tenant's first size, and then a minute of its series and the percentage in use.
+        type Later = fn(u64) -> (u64, u64);
+        let cases: [(&str, u64, Later, f64); 7] = [
+            ("stops in time", 700_000, |_| (760_000, 63), 0.0),
+            (
+                "stops between short peaks",
+                700_000,
+                |s| (760_000, 63 + 12 * u64::from(s % 5 == 4)),
+                0.0,
+            ),
+            ("others fill the room", 760_000, |s| (760_000 + s, 75), 0.0),
+            ("is restored", 0, |_| (760_000, 75), 0.0),
+            ("is stopped by rejections", 700_000, |_| (760_000, 75), 1.0),
+            (
+                "grows slowly",
+                760_000,
+                |s| (760_000 + 1_000 * s.min(20), 75),
+                1.0,
+            ),
+            ("memory itself is short", 760_000, |_| (760_000, 86), 1.0),
+        ];
+        for (name, first, later, expected) in cases {
+            let rates = rejected_over_time([(first, 50)].into_iter().chain((0..60).map(later)));
+            assert_eq!(rates[20..], [expected; 41], "{name}");
+        }
+        let growing = rejected_over_time([(700_000, 50), (760_000, 63)].into_iter());
+        assert!((0.3..0.5).contains(&growing[1]), "{growing:?}");
     }
 
     #[test]

@@ -347,7 +347,7 @@ impl TenantMemory {
         let (ledger, now) = (&step.memory.ledger, step.now);
         let tenant_bytes = self.size_with(home_series).home_bytes();
         // They may have no new series at all. So like a push, they need only a home that is not full yet.
-        let has_room = |priority| {
+        let shortage = |priority| {
             let growth = Growth {
                 bytes: 0,
                 priority,
@@ -355,13 +355,16 @@ impl TenantMemory {
                 round_bytes: 0,
                 warm_up_bytes: None,
             };
-            ledger.grow(growth, now).is_ok()
+            ledger.grow(growth, now).err()
         };
         // They are restored, and then added to the series.
         let reserve = |size: Size| ledger.transfer(2 * size.registry_bytes(), now);
+        // Only a tenant that has grown since its last state needs the higher estimate of a round.
+        let has_grown = home_series > self.own.series + self.own.series / 64;
+        let takes_pushes = shortage(Priority::Push).is_none()
+            || !has_grown && shortage(Priority::Normal) != Some(Shortage::Full);
         // Their spans are acknowledged, so they may use more than pushes. But the helper must then take no more.
-        let takes_pushes = has_room(Priority::Push);
-        if takes_pushes || has_room(Priority::High) {
+        if takes_pushes || shortage(Priority::High).is_none() {
             // Counting their series takes time, so it is done only if the estimate does not fit.
             self.increments = reserve(Size::new(body.len() as u64, 0))
                 .or_else(|| reserve(self.counter.size_of_increments(body)));
