@@ -25,11 +25,6 @@ const OUTAGE: i64 = 600;
 /// The tenant `b` begins this many seconds into the outage.
 const NEW_TENANT: i64 = 200;
 
-/// A crashed home loses its last sample or two, unless it has delivered them. Prometheus does not extrapolate into that
-/// gap, so rates can fall to this share of the right value, within this many seconds.
-const DIP_SHARE: f64 = 0.35;
-const DIP_SECONDS: usize = 75;
-
 struct Outage<'a> {
     traffic: &'a Traffic,
     producer: Producer,
@@ -117,8 +112,8 @@ impl<'a> Outage<'a> {
         eventually(&query, count).await.map(drop)
     }
 
-    /// Checks all rates. Those of the tenant `with_dip` may be lower once.
-    async fn check(&self, end: i64, max_error: f64, with_dip: Option<&str>) -> anyhow::Result<()> {
+    /// Checks all rates.
+    async fn check(&self, end: i64, max_error: f64) -> anyhow::Result<()> {
         let started = Instant::now();
         self.wait_for_samples("a", end - 15).await?;
         eprintln!(
@@ -147,12 +142,9 @@ impl<'a> Outage<'a> {
                     .flat_map(|series| &series.values)
                     .map(|(_, share)| *share)
                     .collect();
-                let dip = shares.iter().position(|share| *share < 1.0 - max_error);
-                let dip = dip.filter(|_| with_dip == Some(tenant));
-                let dip = dip.map_or(0..0, |start| start..start + DIP_SECONDS);
-                let worst = (shares.iter().copied().enumerate())
-                    .filter(|(at, share)| !(dip.contains(at) && (DIP_SHARE..1.0).contains(share)))
-                    .map(|(_, share)| (share - 1.0).abs())
+                let worst = shares
+                    .iter()
+                    .map(|share| (share - 1.0).abs())
                     .fold(0.0, f64::max);
                 eprintln!("{query}: the worst error is {:.1} %", 100.0 * worst);
                 let first = format!("traces_{metric}{{tenant='{tenant}'}}[2m]");
@@ -195,7 +187,7 @@ async fn single_process_fills_the_gap() -> anyhow::Result<()> {
     let stopped = spanmill.stop_for_now().await?;
     let end = outage.pass().await?;
     let spanmill = stopped.start().await?;
-    outage.check(end, 0.3, None).await?;
+    outage.check(end, 0.3).await?;
     traffic.finish(spanmill).await?;
     kafka.finish().await
 }
@@ -241,7 +233,7 @@ mod full_suite {
             .await?;
             home.kill().await?;
             cluster.generators.remove(0);
-            outage.check(end, 0.3, Some("a")).await?;
+            outage.check(end, 0.3).await?;
             let [first, mut second] = readers;
             second.stop().await?;
             cluster.finish(first).await
@@ -280,7 +272,7 @@ mod full_suite {
             nodes.iter_mut().try_for_each(Node::begin)?;
             try_join_all(nodes.iter_mut().map(Node::ready)).await?;
             // The restart from 0 moves up to one sample distance, a quarter of the window. A spike would be 1,000 %.
-            outage.check(end, 0.5, None).await?;
+            outage.check(end, 0.5).await?;
             let resets = "max(resets(traces_spanmetrics_calls_total[1h]))";
             ensure!(cluster.traffic.prometheus.value(resets, None).await? == 1.0);
             try_join_all(nodes.iter_mut().map(Node::kill)).await?;

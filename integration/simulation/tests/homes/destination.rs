@@ -188,6 +188,12 @@ impl Destination {
         series.map(|((_, name), samples)| (&**name, samples.last().unwrap().point.value as u64))
     }
 
+    /// Returns the timestamps of a series, without that of its first zero.
+    pub(super) fn times_ms(&self, tenant: &TenantId, name: &str) -> Vec<i64> {
+        let samples = self.series[&(tenant.clone(), name.to_owned())].iter();
+        samples.skip(1).map(|it| it.point.timestamp_ms).collect()
+    }
+
     /// Returns the longest time without samples of a tenant, including the present one.
     pub(super) fn longest_gap_ms(&self, now_ms: u64) -> u64 {
         self.longest_gap_ms.max(self.silence_ms(now_ms))

@@ -11,6 +11,7 @@
     reason = "a test fails by panicking, and prints the seed"
 )]
 
+mod backlog;
 mod changes;
 mod cluster;
 mod cpu;

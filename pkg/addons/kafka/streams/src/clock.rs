@@ -59,6 +59,11 @@ impl EventClock {
         }
     }
 
+    /// Makes a sample due at the time of the restored state.
+    pub fn repeat_sample(&mut self) {
+        self.sample_ms = self.time_ms;
+    }
+
     /// Returns its time; `None` until a new clock has had a watermark.
     pub fn time_ms(&self) -> Option<i64> {
         self.time_ms
@@ -87,7 +92,7 @@ impl EventClock {
 
     /// Returns whether it has not run yet. A collection would add nothing to the previous one.
     pub fn is_starting(&self) -> bool {
-        self.time_ms.is_none() || self.resumed_ms.is_some() && !self.is_forced
+        self.time_ms.is_none() || self.resumed_ms.is_some() && !self.is_forced && !self.is_due()
     }
 
     /// Returns the latest time of a batch that may count now.

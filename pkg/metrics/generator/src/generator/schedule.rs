@@ -220,7 +220,14 @@ impl Schedule {
                 continue;
             };
             let (before, round_ms) = (instance.stream_clock().get(), last_ms.min(previous_ms));
-            let due = instance.advance_stream_clock(tenant, &watermarks, round_ms, started_ms);
+            let is_delivered = || tenants.outlet.is_delivered(tenant, &instance);
+            let due = instance.advance_stream_clock(
+                tenant,
+                &watermarks,
+                round_ms,
+                started_ms,
+                is_delivered,
+            );
             instance.note_stream_progress(tenant, &watermarks, started_ms);
             is_catching_up |= before.is_some_and(|before| {
                 !before.is_live(started_ms)

@@ -28,6 +28,7 @@ use crate::state::pieces;
 use crate::tenants::instance::{CopyFingerprint, Instance};
 use crate::tenants::round::{Round, SafeState};
 use crate::time::CorrectedTime;
+use crate::time::stream_clock::LastSamples;
 
 /// The most collections in a final state.
 const MAX_UNWRITTEN: usize = 6;
@@ -360,6 +361,9 @@ impl Host for SeriesHost<'_> {
         if kind == Some(CollectionKind::End) {
             (self.series.has_ended, self.series.ended) = (true, round.ended());
         }
+        if round.has_samples() {
+            instance.stream_clock().note_samples(LastSamples::Held);
+        }
         let since = self.now;
         self.series.held = (!round.is_empty()).then(|| {
             Box::new(Held {
@@ -391,10 +395,16 @@ impl Host for SeriesHost<'_> {
                 .role()
                 .note_confirmed_copy(self.now.saturating_sub(held.since));
         }
+        // Waiting for a destination that is behind would only slow down the other tenants of the partitions.
+        let mut progress = LastSamples::NotAwaited;
         if self.is_delivered() {
-            self.series.spooled_since = Some(self.now);
+            (self.series.spooled_since, progress) = (Some(self.now), LastSamples::Spooled);
         }
+        let has_samples = held.round.has_samples();
         held.round.release(&self.homes.tenants, &held.instance);
+        if has_samples {
+            held.instance.stream_clock().note_samples(progress);
+        }
     }
 
     fn has_counts(&self) -> bool {

@@ -28,8 +28,21 @@ pub(crate) struct StreamClock {
     direct_ms: AtomicI64,
 }
 
+/// The progress of a home's last samples, which a crash would lose until destinations have them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LastSamples {
+    /// The next ones need not wait for them.
+    #[default]
+    NotAwaited,
+    /// They wait for a quorum.
+    Held,
+    /// They were added to an empty spool.
+    Spooled,
+}
+
 #[derive(Debug, Default)]
 struct State {
+    last_samples: LastSamples,
     clock: Option<EventClock>,
     /// The wall time of the last collection in event time.
     collected_ms: i64,
@@ -148,6 +161,16 @@ impl StreamClock {
         if self.update(EventClock::collected).is_some() {
             self.state.lock().collected_ms = now_ms;
         }
+    }
+
+    pub(crate) fn note_samples(&self, progress: LastSamples) {
+        if self.is_on() {
+            self.state.lock().last_samples = progress;
+        }
+    }
+
+    pub(crate) fn last_samples(&self) -> LastSamples {
+        self.state.lock().last_samples
     }
 
     /// Returns the wall time of the last collection in event time.

@@ -2,12 +2,13 @@
 
 use model::{TenantId, next_collection_ms};
 use proto::cluster::TenantState;
+use registry::SnapshotHeader;
 use streams::{EventClock, Watermarks};
 
 use super::role::Role;
 use super::{DueWork, Instance};
 use crate::collection::CollectorState;
-use crate::time::stream_clock::{NO_TIME_YET, StreamClock};
+use crate::time::stream_clock::{LastSamples, NO_TIME_YET, StreamClock};
 use crate::time::{CorrectedTime, TenantTime, WallTime};
 
 /// The delay from which the verdict no longer describes the present, in milliseconds. A broker fails over in less.
@@ -16,8 +17,14 @@ const CATCHING_UP_MS: i64 = 30_000;
 /// The time from a collection until readers have committed its records, in milliseconds.
 const COMMIT_MS: i64 = 10_000;
 
-/// The wall time for each sample of a backlog if the tenant has query metrics, which are evaluated once a second.
-const QUERY_STEP_MS: u64 = 1_500;
+/// The longest wall time for which a sample of a backlog waits, in milliseconds. Query metrics are evaluated once a second.
+const MAX_STEP_MS: u64 = 1_500;
+
+/// The age up to which a state is from the failover that has just happened, in milliseconds.
+const FAILOVER_MS: i64 = 2 * 60_000;
+
+/// How far a state that was cut with a sample is from the time of that sample, in milliseconds.
+const SAME_TIME_MS: u64 = 10;
 
 impl Instance {
     pub(crate) fn stream_clock(&self) -> &StreamClock {
@@ -104,6 +111,21 @@ impl Instance {
         }
     }
 
+    /// Repeats the last sample of a backlog, which its home may not have delivered. Prometheus does not extrapolate into
+    /// a gap, so a missing sample lowers rates twice as much as an additional one.
+    pub(super) fn repeat_last_sample_of_backlog(&self, header: &SnapshotHeader) {
+        let is_recent = self.clock.corrected_millis() - header.saved_ms < FAILOVER_MS;
+        self.stream_clock().update(|clock| {
+            let is_in_doubt = |time_ms: i64| {
+                header.saved_ms - time_ms >= CATCHING_UP_MS
+                    && time_ms.abs_diff(header.last_sample_ms) <= SAME_TIME_MS
+            };
+            if is_recent && clock.time_ms().is_some_and(is_in_doubt) {
+                clock.repeat_sample();
+            }
+        });
+    }
+
     /// Moves event time to the tenant's watermark, if it has any. A round of the schedule takes `round_ms`.
     pub(crate) fn advance_stream_clock(
         &self,
@@ -111,6 +133,7 @@ impl Instance {
         watermarks: &Watermarks<'_>,
         round_ms: i64,
         now_ms: i64,
+        is_delivered: impl FnOnce() -> bool,
     ) -> Option<DueWork> {
         if !self.stream_clock().is_on() {
             return None;
@@ -133,7 +156,7 @@ impl Instance {
         // The usual expiry, once a second, would leave minutes of a backlog in the edge store.
         let expiry =
             before_ms.is_some_and(|it| it / 1_000 != time_ms / 1_000) && !clock.is_live(now_ms);
-        let collection = clock.is_due() && !self.waits_for_query_metrics(time_ms, now_ms);
+        let collection = clock.is_due() && !self.sample_waits(time_ms, now_ms, is_delivered);
         (expiry || collection).then_some(DueWork::EventTime { expiry, collection })
     }
 
@@ -182,10 +205,17 @@ impl Instance {
         }
     }
 
-    fn waits_for_query_metrics(&self, time_ms: i64, now_ms: i64) -> bool {
-        let collected_ms = self.stream_clock().collected_ms();
+    /// Returns whether a sample of a backlog waits for query metrics, or for the delivery of the previous one. A crash
+    /// then loses at most the sample that the next home repeats.
+    fn sample_waits(&self, time_ms: i64, now_ms: i64, is_delivered: impl FnOnce() -> bool) -> bool {
+        let clock = self.stream_clock();
         now_ms - time_ms >= CATCHING_UP_MS
-            && collected_ms.abs_diff(now_ms) < QUERY_STEP_MS
-            && !self.aggregator().query_counters.counters.is_empty()
+            && clock.collected_ms().abs_diff(now_ms) < MAX_STEP_MS
+            && (!self.aggregator().query_counters.counters.is_empty()
+                || match clock.last_samples() {
+                    LastSamples::NotAwaited => false,
+                    LastSamples::Held => true,
+                    LastSamples::Spooled => !is_delivered(),
+                })
     }
 }

@@ -136,6 +136,7 @@ impl RoleHandle<'_> {
         })));
         if let Some((header, state)) = continued {
             instance.continue_from(&mut paused, &header, state);
+            instance.repeat_last_sample_of_backlog(&header);
         }
         instance.stream_clock().start_if_offered(now.ms());
         // With event time, the samples of a backlog must be able to lie in the past.
