@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use generator::MemoryUse;
-use generator::simulation_access::Homes;
+use generator::simulation_access::{Homes, Outlet as _};
 use model::TenantId;
 use parking_lot::Mutex;
 
@@ -358,5 +358,27 @@ fn helper_accepts_pushes_of_a_large_tenant_that_has_stopped_growing() -> Result<
         run.wait(TICK_MS)?;
     }
     assert_eq!(run.rejected, 0);
+    run.check_counts(0)
+}
+
+#[test]
+fn undelivered_samples_skip_a_generator_that_is_too_full_for_their_tenant() -> Result<(), String> {
+    let mut run = Run::new(1, 3, false);
+    run.add_tenant(1, 500);
+    run.wait(2 * INTERVAL_MS - 4_000)?;
+    let order = run.cluster.order(0, &run.large[0].0);
+    run.fill(order[1], 79);
+    // The tenant has a collection in this second.
+    run.cluster.is_destination_down = true;
+    run.wait(1_500)?;
+    run.stop(1)?;
+    assert_eq!(run.homes_of(0), [order[2]]);
+    let has_none = |number: usize| {
+        run.cluster.nodes[number]
+            .spool
+            .is_delivered(&run.large[0].0)
+    };
+    assert!(has_none(1) && has_none(order[1]));
+    run.cluster.is_destination_down = false;
     run.check_counts(0)
 }

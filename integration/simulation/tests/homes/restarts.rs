@@ -34,7 +34,7 @@ impl Cluster {
         if now_ms >= leaving_ms + DELIVERY_MS {
             homes.stop_waiting_for_delivery();
         }
-        for tenant in &self.tenants {
+        for tenant in &homes.generator().tenants() {
             let next = homes.successor_of(tenant, self.now());
             let next = next.map(|member| &self.nodes[member.token_seed as usize]);
             if let Some(next) = next.filter(|next| next.running().is_some())

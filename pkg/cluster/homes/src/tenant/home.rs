@@ -36,6 +36,8 @@ pub(super) struct Home {
     holders: BTreeSet<NodeId>,
     /// No round starts before this time, so that an agreed claim finds the home ready.
     pub(super) moves_until: Duration,
+    /// The generator whose claim waits until it has the undelivered samples of this home.
+    claimant: Option<NodeId>,
     has_ended: bool,
 }
 
@@ -136,6 +138,12 @@ impl Tenant {
         matches!(&self.role, Role::Home(home) if home.round.as_ref().is_some_and(has_data))
     }
 
+    /// Returns whether a generator has claimed the tenant from this home, and so has reserved memory for it. Only that
+    /// one may get the undelivered samples. Any other could decline the tenant, and deliver them too late.
+    pub fn is_claimed_by(&self, generator: &str) -> bool {
+        matches!(&self.role, Role::Home(home) if home.claimant.as_deref() == Some(generator))
+    }
+
     /// Returns whether this generator is taking the tenant over.
     pub fn is_candidate(&self) -> bool {
         matches!(self.role, Role::Probing(_) | Role::Claiming(_))
@@ -201,8 +209,30 @@ impl Step<'_> {
             !lacks_processors
         };
         // The samples of this home must arrive first, because destinations reject older samples after newer ones.
-        let is_ready = is_better && home.round.is_none() && self.host.is_delivered();
+        let is_ready = is_better
+            && home.round.is_none()
+            && (self.host.is_delivered() || self.hands_samples_to(generator));
         self.view.own.has_quorum && !(is_ready && self.host.admits_move())
+    }
+
+    /// Returns whether a claim must wait until its sender has the samples of this home. The sender repeats it.
+    pub(super) fn defers_claim(&mut self, sender: &str, lacks_processors: bool) -> bool {
+        let is_accepted = self.view.own.has_quorum
+            && self.hands_samples_to(sender)
+            && (self.tenant.is_claimed_by(sender)
+                || !self.keeps_tenant_from(sender, lacks_processors));
+        let Role::Home(home) = &mut self.tenant.role else {
+            return false;
+        };
+        let defers = is_accepted && (home.round.is_some() || !self.host.is_delivered());
+        if defers {
+            home.claimant = Some(sender.to_owned());
+        }
+        defers
+    }
+
+    fn hands_samples_to(&self, generator: &str) -> bool {
+        self.view.own.is_leaving && self.other_first().is_some_and(|first| first == generator)
     }
 
     pub(super) fn advance_home(&mut self) {

@@ -129,6 +129,9 @@ impl Step<'_> {
         if term < vote.promised || term == vote.promised && vote.promised_to != sender {
             return self.reply(Outcome::Rejected);
         }
+        if self.defers_claim(sender, lacks_processors) {
+            return Answer::default();
+        }
         if self.keeps_tenant_from(sender, lacks_processors) {
             return self.reply(Outcome::Occupied);
         }
