@@ -354,18 +354,18 @@ mod tests {
             ),
             ("others fill the room", 760_000, |s| (760_000 + s, 75), 0.0),
             ("is restored", 0, |_| (760_000, 75), 0.0),
-            ("is stopped by rejections", 700_000, |_| (760_000, 75), 1.0),
             (
-                "grows slowly",
-                760_000,
-                |s| (760_000 + 1_000 * s.min(20), 75),
-                1.0,
+                "stops while it is rejected",
+                700_000,
+                |_| (760_000, 75),
+                0.0,
             ),
+            ("keeps growing", 760_000, |s| (760_000 + 4_000 * s, 75), 1.0),
             ("memory itself is short", 760_000, |_| (760_000, 86), 1.0),
         ];
         for (name, first, later, expected) in cases {
             let rates = rejected_over_time([(first, 50)].into_iter().chain((0..60).map(later)));
-            assert_eq!(rates[20..], [expected; 41], "{name}");
+            assert_eq!(rates[40..], [expected; 21], "{name}");
         }
         let growing = rejected_over_time([(700_000, 50), (760_000, 63)].into_iter());
         assert!((0.3..0.5).contains(&growing[1]), "{growing:?}");

@@ -11,6 +11,10 @@ use model::TenantId;
 /// How long a tenant must keep its size, while its requests are accepted, until it has stopped growing.
 const GROWTH_TIME: Duration = Duration::from_secs(10);
 
+/// How long all requests of a growing tenant are rejected until it may show that it has stopped. It gets one such
+/// chance, because a flood would add series with each.
+const RETRY_TIME: Duration = Duration::from_secs(30);
+
 /// The part of its size that a tenant must add to grow, as a divisor.
 const GROWTH_DIVISOR: u64 = 64;
 
@@ -37,6 +41,8 @@ struct Growth {
     base: TenantSize,
     /// The rest of the [`GROWTH_TIME`].
     left: Duration,
+    /// How long all its requests were rejected since it last stopped growing by itself.
+    rejected: Duration,
 }
 
 impl TenantSizes {
@@ -66,11 +72,15 @@ impl TenantSizes {
             let mut growth = known.unwrap_or(Growth {
                 base: size,
                 left: Duration::ZERO,
+                rejected: Duration::ZERO,
             });
             if size.usage > growth.base.usage + growth.base.usage / GROWTH_DIVISOR {
                 (growth.base, growth.left) = (size, GROWTH_TIME);
             }
             growth.base.usage = growth.base.usage.min(size.usage);
+            if !growth.left.is_zero() && growth.left <= elapsed {
+                growth.rejected = Duration::ZERO;
+            }
             // The growth may be as old as the previous measurement.
             growth.left = growth.left.saturating_sub(elapsed);
             self.usage.push((tenant.clone(), size.usage));
@@ -87,7 +97,12 @@ impl TenantSizes {
     pub(super) fn note_rejections(&mut self, rates: &[(TenantId, f64)], time: Duration) {
         for (tenant, _) in rates.iter().filter(|(_, rate)| *rate >= 1.0) {
             if let Some(growth) = self.growth.get_mut(tenant).filter(|it| !it.left.is_zero()) {
-                growth.left += time;
+                let is_first = growth.rejected < RETRY_TIME;
+                growth.rejected += time;
+                growth.left = match is_first && growth.rejected >= RETRY_TIME {
+                    true => Duration::ZERO,
+                    false => growth.left + time,
+                };
             }
         }
     }
