@@ -28,6 +28,8 @@ pub(super) struct Cluster {
     pub(super) kafka: Kafka,
     pub(super) readers: Vec<Process>,
     pub(super) is_running: bool,
+    /// The limit for the queues of each reader.
+    pub(super) queue_bytes: usize,
     homes: [Home; TENANTS],
     reports: Reports,
     gossip: Vec<Peer>,
@@ -80,6 +82,7 @@ impl Cluster {
             kafka: Kafka::new(seed),
             readers: (0..READERS).map(Process::new).collect(),
             is_running: true,
+            queue_bytes: 1 << 20,
             homes: Default::default(),
             reports: Reports::default(),
             gossip: Vec::new(),
@@ -139,7 +142,8 @@ impl Cluster {
     /// Checks the counts and the samples. Samples may be missing only in `gap`.
     pub(super) fn check(&self, gap: Option<Range<i64>>, max_delay_ms: i64) -> Result<(), String> {
         self.check_counts()?;
-        (0..TENANTS).try_for_each(|tenant| self.check_samples(tenant, gap.as_ref(), max_delay_ms))
+        let mut tenants = (0..TENANTS).filter(|it| self.kafka.pauses_ms[*it].is_some());
+        tenants.try_for_each(|tenant| self.check_samples(tenant, gap.as_ref(), max_delay_ms))
     }
 
     /// Checks that each sample of a tenant has the records of its time.
@@ -188,6 +192,7 @@ impl Cluster {
         }
         for number in 0..READERS {
             let process = &mut self.readers[number];
+            process.reader.set_max_bytes(self.queue_bytes);
             process.probe(&self.kafka, self.bug, now);
             process.sharing.update(self.gossip.clone(), now);
             process.read(&mut self.kafka, now);
@@ -232,6 +237,10 @@ impl Cluster {
             report
                 .outages
                 .retain(|_| self.bug != Some(Bug::TakesTheEndForSilence));
+            for stream in &mut report.streams {
+                let first = &mut stream.first_tenant;
+                first.take_if(|_| self.bug == Some(Bug::TrustsOneTenant));
+            }
             self.reports
                 .add(report, request.max_backlog_ms, self.now_ms);
         }
@@ -264,7 +273,7 @@ impl Cluster {
 impl Process {
     fn new(number: usize) -> Self {
         let id: Arc<str> = format!("reader-{number}").into();
-        let mut reader = Reader::new(&id, Duration::from_secs(3_000), 1 << 20);
+        let mut reader = Reader::new(&id, Duration::from_secs(3_000), 0);
         reader.set_all_streams(PARTITIONS as u32);
         Self {
             cut_from: 0..0,

@@ -11,7 +11,7 @@ use super::wrong_clock::WrongClock;
 pub(super) const TOPIC: &str = "spans";
 pub(super) const PARTITIONS: usize = 6;
 pub(super) const LEADERS: i32 = 2;
-pub(super) const TENANTS: usize = 2;
+pub(super) const TENANTS: usize = 3;
 
 pub(super) struct Kafka {
     /// The records of each partition, and the offset of its first one.
@@ -26,9 +26,9 @@ pub(super) struct Kafka {
     pub(super) lag_ms: i64,
     /// The clock of the tenant 0.
     pub(super) wrong_clock: Option<WrongClock>,
-    /// The partitions of each tenant, and the time between its records.
+    /// The partitions of each tenant, and the time between its records if it has any.
     pub(super) partitions: [Range<usize>; TENANTS],
-    pub(super) pauses_ms: [i64; TENANTS],
+    pub(super) pauses_ms: [Option<i64>; TENANTS],
     /// The tenant and the true time of each record, by its id.
     pub(super) truth: Vec<(usize, i64)>,
     /// The number of the cluster.
@@ -75,7 +75,7 @@ impl Kafka {
             wrong_clock: None,
             // The last partition stays idle.
             partitions: [(); TENANTS].map(|()| 0..PARTITIONS - 1),
-            pauses_ms: [400; TENANTS],
+            pauses_ms: [Some(400), Some(400), None],
             truth: Vec::new(),
             cluster: 1,
             producers: (0..random.random_range(1..4))
@@ -110,7 +110,9 @@ impl Kafka {
     /// Lets each producer make a record for each tenant, and deliver what it can.
     pub(super) fn produce(&mut self, now_ms: i64) {
         for producer in &mut self.producers {
-            let is_due = |tenant: &usize| self.is_sending && now_ms % self.pauses_ms[*tenant] == 0;
+            let is_due = |tenant: &usize| {
+                self.is_sending && self.pauses_ms[*tenant].is_some_and(|it| now_ms % it == 0)
+            };
             for tenant in (0..TENANTS).filter(is_due) {
                 let wrong = self.wrong_clock.as_ref().filter(|_| tenant == 0);
                 // Timestamps are not in order.

@@ -45,6 +45,7 @@ enum Bug {
     FollowsOnlyLeaders,
     IgnoresTheTimeOfTenants,
     IgnoresOrigins,
+    TrustsOneTenant,
 }
 
 /// Returns the first violation.

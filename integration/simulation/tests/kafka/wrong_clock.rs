@@ -1,10 +1,11 @@
-//! The tenant 0 has a random wrong clock. The samples of the tenant 1 must still have the records of their times.
+//! The tenant 0 has a random wrong clock. The samples of the others must still have the records of their times.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
+use super::Bug;
 use super::cluster::Cluster;
-use super::kafka::{LEADERS, PARTITIONS};
+use super::kafka::{LEADERS, PARTITIONS, TENANTS};
 
 /// The error of a clock: an offset, a drift, or both.
 #[derive(Debug)]
@@ -24,38 +25,54 @@ impl WrongClock {
     }
 }
 
-fn run(seed: u64) -> Result<(), String> {
+fn run(seed: u64, bug: Option<Bug>) -> Result<(), String> {
     let mut random = StdRng::seed_from_u64(seed);
-    let mut cluster = Cluster::new(seed, None);
+    let mut cluster = Cluster::new(seed, bug);
     cluster.kafka.keep_one_producer();
+    // In the worst case, the tenant 0 is fast, and alone in all partitions for longer than a reader can look ahead.
+    let is_worst = random.random_bool(0.3);
     // The tenants have the same partitions, some in common, or none.
-    let (first, end) = (
-        random.random_range(0..4),
-        random.random_range(1..PARTITIONS),
-    );
-    cluster.kafka.partitions = [0..end, first..random.random_range(first + 1..PARTITIONS)];
-    cluster.kafka.pauses_ms = [400, [400, 2_000][random.random_range(0..2)]];
+    let are_same = is_worst || random.random_bool(0.3);
+    for (tenant, partitions) in cluster.kafka.partitions.iter_mut().enumerate() {
+        let first = random.random_range(0..=tenant);
+        let own = first..random.random_range(first + 1..PARTITIONS);
+        *partitions = if are_same { 0..2 } else { own };
+    }
+    let mut pause_ms = || [400, 2_000, 4_000][random.random_range(0..3)];
+    cluster.kafka.pauses_ms = [Some(400), Some(pause_ms()), Some(pause_ms())];
+    cluster.queue_bytes = [6_000, 20_000, 1 << 20][random.random_range(0..3)];
     let sign = [1, 1, -1][random.random_range(0..3)];
-    cluster.kafka.wrong_clock = Some(WrongClock {
-        since_ms: cluster.now_ms + random.random_range(10_000..150_000),
+    let mut clock = WrongClock {
+        since_ms: cluster.now_ms + random.random_range(10_000..120_000),
         offset_ms: sign * [0, 8_000, 30_000, 200_000][random.random_range(0..4)],
         drift: [0.0, 0.0, 0.5, -0.5][random.random_range(0..4)],
-        share: [0.05, 0.5, 1.0][random.random_range(0..3)],
-    });
+        share: [0.05, 0.5, 1.0, 1.0][random.random_range(0..4)],
+    };
+    let (mut seconds, mut trouble) = (random.random_range(20..200), random.random_range(0..3));
+    if is_worst {
+        (clock.offset_ms, clock.share) = (random.random_range(30_000..60_000), 1.0);
+        (cluster.queue_bytes, seconds, trouble) = (6_000, 200, 0);
+    }
+    cluster.kafka.wrong_clock = Some(clock);
     cluster.run(random.random_range(60..80));
-    let (seconds, trouble) = (random.random_range(20..200), random.random_range(0..3));
     match trouble {
         0 => cluster.crash(),
         1 => cluster.kafka.is_down = true,
         _ => (cluster.readers.iter_mut()).for_each(|it| it.cut_from = 0..LEADERS),
     }
-    cluster.run(seconds);
+    // The others pause at first, except in an outage of Kafka, where a pause is a reason to omit samples.
+    let alone = random.random_range(0..seconds) * i64::from(trouble == 0);
+    let pauses_ms = cluster.kafka.pauses_ms;
+    cluster.kafka.pauses_ms[1..].fill(None);
+    cluster.run(alone);
+    cluster.kafka.pauses_ms = pauses_ms;
+    cluster.run(seconds - alone);
     (cluster.is_running, cluster.kafka.is_down) = (true, false);
     for reader in &mut cluster.readers {
         reader.cut_from = 0..0;
         reader.connects_ms = cluster.now_ms + random.random_range(0..3_000);
     }
-    cluster.run(100);
+    cluster.run(200);
     let (clock, partitions) = (
         cluster.kafka.wrong_clock.take(),
         cluster.kafka.partitions.clone(),
@@ -64,17 +81,28 @@ fn run(seed: u64) -> Result<(), String> {
     cluster.kafka.is_sending = false;
     cluster.run(15);
     let max_delay_ms = seconds * 1_000 + if trouble == 0 { 20_000 } else { 80_000 };
-    let checked = cluster.check_samples(1, None, max_delay_ms);
+    let checked = (1..TENANTS).try_for_each(|it| cluster.check_samples(it, None, max_delay_ms));
     // The last records of a fast clock wait for their time.
     cluster.run(120);
-    checked
-        .and(cluster.check_counts())
-        .map_err(|fault| format!("{fault}; trouble {trouble}, {partitions:?}, {clock:?}"))
+    checked.and(cluster.check_counts()).map_err(|fault| {
+        format!(
+            "{fault}; trouble {trouble}, {seconds} s, {}, {partitions:?}, {pauses_ms:?}, {clock:?}",
+            cluster.queue_bytes
+        )
+    })
 }
 
 #[test]
-fn forall_wrong_clocks_another_tenant_has_all_its_samples_and_right_ones() {
+fn forall_wrong_clocks_other_tenants_have_all_their_samples_and_right_ones() {
     let seeds = fixtures::simulation_seeds(0..50).unwrap();
-    let failed = seeds.filter_map(|seed| Some((seed, run(seed).err()?)));
+    let failed = seeds.filter_map(|seed| Some((seed, run(seed, None).err()?)));
     assert_eq!(failed.collect::<Vec<_>>(), []);
+}
+
+#[test]
+fn fast_clock_shifts_others_if_one_tenant_is_trusted() {
+    let shows_it =
+        |seed| run(seed, Some(Bug::TrustsOneTenant)).is_err_and(|it| it.contains("too low"));
+    let found = (0..50).filter(|seed| shows_it(*seed));
+    assert_eq!(found.take(3).count(), 3);
 }

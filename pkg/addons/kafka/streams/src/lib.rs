@@ -14,8 +14,8 @@ mod watermarks;
 
 pub use self::clock::EventClock;
 pub use self::messages::{
-    Answer, Batch, DelayedTenant, Origin, Place, Position, Push, RecordEnd, Report, Request,
-    Response, StreamId, StreamTime, TopicTime,
+    Answer, Batch, DelayedTenant, FirstTenant, Origin, Place, Position, Push, RecordEnd, Report,
+    Request, Response, StreamId, StreamTime, TopicTime,
 };
 pub use self::outage::Outage;
 pub use self::positions::Positions;

@@ -168,6 +168,20 @@ pub struct StreamTime {
     /// The number of empty streams that this entry stands for; 0 if it is a stream itself.
     #[prost(uint32, tag = "4")]
     pub empty_streams: u32,
+    /// The only tenant to which the time applies; `None` if it applies to all, as up to format 2.
+    #[prost(message, optional, tag = "5")]
+    pub first_tenant: Option<FirstTenant>,
+}
+
+/// A tenant whose timestamps are the only evidence for the time of a stream.
+#[derive(Clone, PartialEq, Message)]
+pub struct FirstTenant {
+    /// The tenant's id.
+    #[prost(string, tag = "1")]
+    pub tenant: String,
+    /// The stream's time for all other tenants; 0 if it is not known yet.
+    #[prost(int64, tag = "2")]
+    pub others_ms: i64,
 }
 
 /// A tenant whose home may lack records that were read.

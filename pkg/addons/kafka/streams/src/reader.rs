@@ -249,7 +249,7 @@ impl Reader {
 
     /// Returns the position of a stream's main cursor.
     pub fn position(&self, stream: StreamId) -> Option<Position> {
-        Some(self.streams.get(&stream)?.main.place.position)
+        Some(self.streams.get(&stream)?.main.position)
     }
 
     /// Returns the progress of a stream. This reads all its tenants.

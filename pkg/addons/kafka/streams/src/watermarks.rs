@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::messages::{DelayedTenant, Report, StreamId, StreamTime};
+use crate::messages::{DelayedTenant, FirstTenant, Report, StreamId, StreamTime};
 use crate::outage::Outage;
 
 /// The time that a stream may lose before tenants stop waiting for it, in milliseconds. They catch up in the rest of
@@ -45,6 +45,8 @@ pub struct Watermarks<'a> {
     heard_ms: i64,
     outages: Vec<&'a Outage>,
     delayed: HashMap<&'a str, i64>,
+    /// The first tenant that delays the others most, and the one that delays this tenant most.
+    first_tenants: [Option<&'a FirstTenant>; 2],
     /// The streams for which no tenant waits.
     pub lagging: Vec<StreamId>,
     /// The time at which reading has begun, as far as this generator knows.
@@ -124,6 +126,13 @@ impl Reports {
             let oldest_ms = delayed.entry(tenant.tenant.as_str()).or_insert(i64::MAX);
             *oldest_ms = tenant.time_ms.min(*oldest_ms);
         }
+        let slowest_without = |tenant: Option<&String>| {
+            let all = self.awaited().filter_map(Reported::first_tenant);
+            let others = all.filter(|first| Some(&first.tenant) != tenant);
+            others.min_by_key(|first| first.others_ms)
+        };
+        let slowest = slowest_without(None);
+        let first_tenants = [slowest, slowest_without(slowest.map(|it| &it.tenant))];
         let heard_ms = self.awaited().map(|stream| stream.heard_ms).min();
         let lagging = self
             .streams
@@ -137,6 +146,7 @@ impl Reports {
             heard_ms: heard_ms.unwrap_or(self.advanced_ms),
             outages: self.outages.values().collect(),
             delayed,
+            first_tenants,
             lagging: lagging.map(|(id, _)| *id).collect(),
             first_ms: self.first_ms,
         }
@@ -234,8 +244,11 @@ impl Watermarks<'_> {
     /// Returns the watermark of a tenant.
     pub fn of<'a>(&'a self, tenant: &'a str) -> Watermark<'a> {
         let own_ms = self.delayed.get(tenant).copied().unwrap_or(i64::MAX);
+        let first_tenants = self.first_tenants.iter().flatten();
+        let others = first_tenants.filter(|first| first.tenant != tenant);
+        let others_ms = others.map(|first| first.others_ms);
         Watermark {
-            time_ms: self.time_ms.min(own_ms),
+            time_ms: others_ms.fold(self.time_ms.min(own_ms), i64::min),
             heard_ms: self.heard_ms,
             max_backlog_ms: self.reports.max_backlog_ms,
             outages: &self.outages,
@@ -261,6 +274,10 @@ impl Watermarks<'_> {
 }
 
 impl Reported {
+    fn first_tenant(&self) -> Option<&FirstTenant> {
+        self.report.get(self.index)?.first_tenant.as_ref()
+    }
+
     /// Returns the number of streams that it stands for.
     fn streams(&self) -> usize {
         let entry = self.report.get(self.index);

@@ -106,7 +106,7 @@ impl Track {
 
     /// Returns whether the partition may have records that are not fetched.
     pub(super) fn is_behind(&self) -> bool {
-        self.end.is_none_or(|end| !self.has_reached(end))
+        self.end.is_none_or(|end| !self.has_reached(self.next, end))
     }
 
     /// Notes whether it waits for a fetch that should return records. `is_wanted` is false while memory holds it back.
@@ -200,33 +200,33 @@ impl Track {
 
     /// Tells the reader the ends that were reached.
     pub(super) fn report_ends(&mut self, id: StreamId, cursor: Cursor, intake: &mut Intake) {
-        // `next` is the position of fetching. An end would move the reader's cursor past the waiting records.
-        if !self.waiting.is_empty() {
-            return;
-        }
-        self.waiting.shrink_to_fit();
-        if std::mem::take(&mut self.has_new_confirmation) {
-            // The time 0 leaves the stream's time as it is: an empty fetch can have stopped at an open transaction.
-            intake.reader.reached_end(id, cursor, self.next.offset, 0);
+        // `next` is the position of fetching. An end there would move the reader's cursor past the waiting records.
+        let read = self.waiting.front().map_or(self.next, |first| first.next);
+        if self.waiting.is_empty() {
+            self.waiting.shrink_to_fit();
+            if std::mem::take(&mut self.has_new_confirmation) {
+                // The time 0 leaves the stream's time as it is: an empty fetch can have stopped at an open transaction.
+                intake.reader.reached_end(id, cursor, read.offset, 0);
+            }
         }
         if self.goal.is_some()
             && let Some(end) = [self.end, self.goal]
                 .into_iter()
                 .flatten()
-                .find(|end| self.has_reached(*end))
+                .find(|end| self.has_reached(read, *end))
         {
             intake
                 .reader
                 .reached_end(id, cursor, end.position.offset, end.as_of_ms);
-            self.goal = self.end.filter(|_| self.is_behind());
+            self.goal = self.end.filter(|end| !self.has_reached(read, *end));
         }
     }
 
-    fn has_reached(&self, end: End) -> bool {
+    fn has_reached(&self, next: Position, end: End) -> bool {
         // A new leader may have other records at the same offsets.
         let is_same_log =
-            self.next.epoch == 0 || end.position.epoch <= self.next.epoch.max(self.confirmed_epoch);
-        is_same_log && self.next.offset >= end.position.offset
+            next.epoch == 0 || end.position.epoch <= next.epoch.max(self.confirmed_epoch);
+        is_same_log && next.offset >= end.position.offset
     }
 }
 

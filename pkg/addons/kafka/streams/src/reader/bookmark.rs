@@ -32,7 +32,7 @@ impl Reader {
         // Another program may have moved the commit and kept its text.
         let resumed = Stream::resume(bookmark).filter(|resumed| resumed.status().commit == commit);
         let opened = resumed.unwrap_or_else(|| Stream::new(commit));
-        let start = opened.main.place.position;
+        let start = opened.main.position;
         self.streams.insert(stream, opened);
         start
     }
@@ -47,8 +47,9 @@ impl Reader {
 
 impl Stream {
     fn bookmark(&self) -> Option<String> {
-        let (mut start, mut held_up) = (self.main.place, Vec::new());
-        let is_far_behind = |place: Place| place.time_ms < self.main.place.time_ms - FAR_BEHIND_MS;
+        let (mut start, mut held_up) = (self.main.place(), Vec::new());
+        let time_ms = start.time_ms;
+        let is_far_behind = |place: Place| place.time_ms < time_ms - FAR_BEHIND_MS;
         for (tenant, feed) in self.feeds.iter().filter(|(_, feed)| !feed.is_saved()) {
             if feed.behind.is_some()
                 || feed.refusal.is_some()
@@ -71,7 +72,7 @@ impl Stream {
             list.extend([",", tenant.as_str(), ":", &format_place(floor)]);
         }
         // Before an open transaction, no record would tell the next reader the time. A floor can have a fast clock.
-        start.time_ms = start.time_ms.min(self.main.place.time_ms);
+        start.time_ms = start.time_ms.min(self.main.timekeeper.shared_ms());
         (!list.is_empty() && start.time_ms > 0).then(|| format!("{}{list};", format_place(start)))
     }
 
@@ -79,7 +80,7 @@ impl Stream {
         // A list that is cut off would lose the records of the missing tenants.
         let mut entries = bookmark.strip_suffix(';')?.split(',');
         let mut stream = Self::default();
-        stream.main.place = parse_place(entries.next()?)?;
+        stream.main.restart(parse_place(entries.next()?)?);
         for entry in entries {
             let (tenant, place) = entry.split_once(':')?;
             let floor = parse_place(place)?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Repetition;
 use super::feed::{Behind, Feed};
 use super::stream::Stream;
-use super::timekeeper::{MAX_SKEW_MS, Timekeeper};
+use super::timekeeper::MAX_SKEW_MS;
 use crate::messages::{Place, Position};
 
 /// The duration of a pass while other tenants wait for one.
@@ -34,17 +34,16 @@ impl Stream {
             return false;
         };
         pass.reads_since.get_or_insert(now);
-        if position >= self.main.place.position {
+        if position >= self.main.position {
             self.complete_pass();
         }
         self.pass.is_some()
     }
 
     pub(super) fn pass_reached_end(&mut self) {
-        let read = self.main.place.position;
+        let read = self.main.position;
         // The records that the main cursor has read last may be gone. But if it has moved, this end may be outdated.
-        let is_complete =
-            |pass: &Pass| self.repeat.place.position >= read || pass.main_at_start == read;
+        let is_complete = |pass: &Pass| self.repeat.position >= read || pass.main_at_start == read;
         if self.pass.as_ref().is_some_and(is_complete) {
             self.complete_pass();
         }
@@ -61,7 +60,7 @@ impl Stream {
     /// Ends, extends or starts a pass. A new one gets this `number`.
     pub(super) fn plan_pass(&mut self, number: u64, now: Duration) {
         let mut has_tenants = false;
-        for feed in self.feeds.values_mut() {
+        for (tenant, feed) in &mut self.feeds {
             if let Some(behind) = feed
                 .behind
                 .as_mut()
@@ -69,11 +68,12 @@ impl Stream {
             {
                 // The tenant has had all its records up to the cursor. If the pass is cut short, the next one must
                 // not queue them again.
-                behind.from.position = behind.from.position.max(self.repeat.place.position);
-                behind.from.time_ms = behind.from.time_ms.max(self.repeat.place.time_ms);
+                behind.from.position = behind.from.position.max(self.repeat.position);
+                let time_ms = self.repeat.timekeeper.time_of(tenant);
+                behind.from.time_ms = behind.from.time_ms.max(time_ms);
             }
             feed.behind
-                .take_if(|behind| behind.from.position >= self.main.place.position);
+                .take_if(|behind| behind.from.position >= self.main.position);
             has_tenants |= feed
                 .behind
                 .as_ref()
@@ -115,9 +115,7 @@ impl Stream {
         {
             behind.waits_since.get_or_insert(now);
         }
-        (self.repeat.place, self.repeat.congestion) = (start, None);
-        // The timestamps of the previous pass belong to another part of the stream.
-        self.repeat.timekeeper = Timekeeper::default();
+        self.repeat.restart(start);
         self.pass = Some(Pass {
             repetition: Repetition {
                 number,
@@ -125,7 +123,7 @@ impl Stream {
             },
             is_for_floods,
             reads_since: None,
-            main_at_start: self.main.place.position,
+            main_at_start: self.main.position,
         });
         self.join_pass(now);
     }
@@ -135,7 +133,7 @@ impl Stream {
         let Some(is_for_floods) = self.pass.as_ref().map(|pass| pass.is_for_floods) else {
             return;
         };
-        let cursor = self.repeat.place;
+        let cursor = self.repeat.place();
         // Tenants whose windows will move soon would otherwise need a pass for each window.
         for behind in self.waiting(|feed| !feed.is_blocked(now) && !feed.is_stalled(now)) {
             let is_near = behind.from.position >= cursor.position

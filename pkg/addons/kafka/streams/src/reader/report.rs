@@ -21,6 +21,7 @@ impl Reader {
             time_ms,
             delayed: Vec::new(),
             empty_streams: count,
+            first_tenant: None,
         });
     }
 
@@ -51,6 +52,7 @@ impl Reader {
                 time_ms: stream.reported_ms(),
                 delayed: delayed.collect(),
                 empty_streams: 0,
+                first_tenant: stream.first_tenant(),
             }
         });
         Report {

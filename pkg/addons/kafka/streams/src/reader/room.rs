@@ -1,6 +1,5 @@
 //! Admission control across streams. Homes wait for the oldest records, so newer ones must not fill the queues.
 
-use super::timekeeper::MAX_SKEW_MS;
 use super::{Cursor, Now, Reader};
 use crate::messages::StreamId;
 
@@ -59,18 +58,15 @@ impl Reader {
         timestamp_ms: i64,
         now: Now,
     ) -> i64 {
-        // The timestamp may come from a fast clock. Only reading on shows that, and crowded queues have no room for it.
-        let is_crowded = self.bytes >= self.max_bytes / 2;
-        let has_small_share = self.max_bytes < self.streams.len() * SMALL_SHARE_BYTES;
+        // The timestamp may come from a fast clock. Only reading on shows that, and these queues have no room for it.
+        let is_crowded = self.bytes >= self.max_bytes / 2
+            && self.max_bytes < self.streams.len() * SMALL_SHARE_BYTES;
         self.streams.get_mut(&stream).map_or(0, |stream| {
-            let place = &mut stream.cursor_mut(cursor).place;
-            if is_crowded
-                && timestamp_ms <= now.unix_ms
-                && (has_small_share || timestamp_ms <= place.time_ms + MAX_SKEW_MS)
-            {
-                place.time_ms = place.time_ms.max(timestamp_ms);
+            let timekeeper = &mut stream.cursor_mut(cursor).timekeeper;
+            if is_crowded && timestamp_ms <= now.unix_ms {
+                timekeeper.set_certain_time(timestamp_ms);
             }
-            place.time_ms
+            timekeeper.time_ms()
         })
     }
 }

@@ -10,7 +10,7 @@ use super::outages::LateTenants;
 use super::repetition::Pass;
 use super::timekeeper::{MAX_SKEW_MS, Timekeeper};
 use super::{Cursor, Now, Record, StreamStatus};
-use crate::messages::{Origin, Place, Position};
+use crate::messages::{FirstTenant, Origin, Place, Position};
 
 /// How long a cursor may be too slow, and how far behind, before a tenant must leave it.
 const SLOW_TIME: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ pub(super) struct Stream {
 
 #[derive(Debug, Default)]
 pub(super) struct CursorState {
-    pub(super) place: Place,
+    pub(super) position: Position,
     pub(super) timekeeper: Timekeeper,
     /// The size of the queues that it fills.
     pub(super) bytes: usize,
@@ -60,7 +60,7 @@ pub(super) struct Congestion {
 impl Stream {
     pub(super) fn new(commit: Position) -> Self {
         let mut stream = Self::default();
-        stream.main.place.position = commit;
+        stream.main.position = commit;
         stream
     }
 
@@ -82,18 +82,17 @@ impl Stream {
         if record.cursor == Cursor::Repeat && !self.continue_pass(record.position, now.elapsed) {
             return false;
         }
-        let CursorState {
-            place, timekeeper, ..
-        } = self.cursor_mut(record.cursor);
-        if record.position < place.position {
+        let state = self.cursor_mut(record.cursor);
+        if record.position < state.position {
             return false;
         }
-        place.position = record.position.next();
-        timekeeper.read(place.time_ms, record.timestamp_ms, tenant, now);
-        let record_ms = timekeeper.record_ms();
+        state.position = record.position.next();
+        // A record without a tenant can have the clock of any, so it must not confirm their times.
+        let Some(tenant) = tenant else { return true };
+        state.timekeeper.read(record.timestamp_ms, tenant, now);
+        let record_ms = state.timekeeper.record_ms();
         // The second cursor has the time of the tenants that it reads for.
         if (1..record_ms - MAX_SKEW_MS).contains(&record.timestamp_ms)
-            && let Some(tenant) = tenant
             && (record.cursor == Cursor::Main || self.wants(record, tenant))
         {
             self.late.note(tenant, record_ms);
@@ -135,26 +134,37 @@ impl Stream {
         bytes
     }
 
-    /// Returns the time up to which it has read all records that Kafka has.
+    /// Returns the time up to which it has read all records that Kafka has, for the tenant that is furthest.
     pub(super) fn reported_ms(&self) -> i64 {
-        let time_ms = self.main.place.time_ms.max(self.ended_ms);
+        self.complete_ms(self.main.timekeeper.time_ms())
+    }
+
+    /// Returns that tenant with the time of the others, if theirs is earlier.
+    pub(super) fn first_tenant(&self) -> Option<FirstTenant> {
+        let tenant = self.main.timekeeper.first_tenant()?;
+        let others_ms = self.complete_ms(self.main.timekeeper.shared_ms());
+        (others_ms < self.reported_ms()).then(|| FirstTenant {
+            tenant: tenant.to_string(),
+            others_ms,
+        })
+    }
+
+    fn complete_ms(&self, time_ms: i64) -> i64 {
+        let time_ms = time_ms.max(self.ended_ms);
         time_ms.min(self.unreachable_ms.unwrap_or(i64::MAX))
     }
 
     /// Notes an end. The cursor's time stays at `held_ms`, so that the records of returning producers keep theirs.
     pub(super) fn reached_end(&mut self, cursor: Cursor, offset: i64, as_of_ms: i64, held_ms: i64) {
         // Transaction markers and aborted records leave gaps at the end.
-        let place = &mut self.cursor_mut(cursor).place;
-        place.position.offset = place.position.offset.max(offset);
+        let position = &mut self.cursor_mut(cursor).position;
+        position.offset = position.offset.max(offset);
         if cursor == Cursor::Repeat {
             self.pass_reached_end();
             return;
         }
         self.ended_ms = self.ended_ms.max(as_of_ms);
-        if as_of_ms.min(held_ms) > self.main.place.time_ms {
-            self.main.place.time_ms = as_of_ms.min(held_ms);
-            self.main.timekeeper.settle();
-        }
+        self.main.timekeeper.set_certain_time(as_of_ms.min(held_ms));
     }
 
     /// Applies the window that a tenant's home has named for any stream.
@@ -173,7 +183,7 @@ impl Stream {
 
     /// Checks all tenants. A cursor lacks room from `full_bytes` on.
     pub(super) fn tick(&mut self, full_bytes: usize, round: u64, now: Now) {
-        let read = self.main.place.position;
+        let read = self.main.position;
         // A home is ahead of a new reader, which need not decode the records in between.
         self.feeds
             .retain(|_, feed| !feed.is_saved() || feed.floor.position > read);
@@ -207,7 +217,7 @@ impl Stream {
             return;
         }
         let (is_too_slow, bytes) = (state.is_too_slow(now), state.bytes);
-        let latest_ms = state.timekeeper.front_ms(state.place.time_ms) + MAX_SKEW_MS;
+        let latest_ms = state.timekeeper.front_ms() + MAX_SKEW_MS;
         // Records of a fast clock wait for a time that the cursor only reaches by reading on.
         let is_ahead = |feed: &Feed| {
             let start = feed.queue.start();
@@ -254,7 +264,7 @@ impl Stream {
     }
 
     pub(super) fn status(&self) -> StreamStatus {
-        let read = self.main.place;
+        let read = self.main.place();
         let counted = self
             .feeds
             .values()
@@ -291,15 +301,28 @@ impl Stream {
 }
 
 impl CursorState {
+    /// Returns its position with the latest time of any tenant.
+    pub(super) fn place(&self) -> Place {
+        Place {
+            position: self.position,
+            time_ms: self.timekeeper.time_ms(),
+        }
+    }
+
+    /// Moves to a place whose time applies to all tenants, and forgets the timestamps of other parts of the stream.
+    pub(super) fn restart(&mut self, place: Place) {
+        (self.position, self.congestion) = (place.position, None);
+        self.timekeeper = Timekeeper::starting_at(place.time_ms);
+    }
+
     fn confirm_time(&mut self, full_bytes: usize, now: Now) {
         let is_full = self.was_full || self.bytes >= full_bytes;
-        let time_ms = self.timekeeper.confirm(is_full, full_bytes, now.elapsed);
-        self.place.time_ms = self.place.time_ms.max(time_ms);
+        self.timekeeper.confirm(is_full, full_bytes, now.elapsed);
     }
 
     /// Notes that it lacks room. Returns whether it has failed to catch up for [`SLOW_TIME`].
     fn is_too_slow(&mut self, now: Now) -> bool {
-        let time_ms = self.timekeeper.front_ms(self.place.time_ms);
+        let time_ms = self.timekeeper.front_ms();
         let slow_ms = SLOW_TIME.as_millis() as i64;
         let started = Congestion {
             since: now.elapsed,

@@ -9,7 +9,8 @@ mod world;
 use fixtures::Format;
 use prost::Message as _;
 use spanmill_streams::{
-    Batch, Origin, Outage, Position, Positions, Push, RecordEnd, Request, StreamId, TopicTime,
+    Batch, FirstTenant, Origin, Outage, Position, Positions, Push, RecordEnd, Request, StreamId,
+    TopicTime,
 };
 
 use self::world::{STEP_MS, STREAM, World};
@@ -267,6 +268,10 @@ fn formats_do_not_change() {
     // So does version 3.
     let outage = &mut request.report.as_mut().unwrap().outages[0];
     outage.late_tenants.insert("0".to_owned(), 4);
+    request.report.as_mut().unwrap().streams[0].first_tenant = Some(FirstTenant {
+        tenant: "0".to_owned(),
+        others_ms: 8,
+    });
     check("records-request", 3, &request.encode_to_vec()).unwrap();
 }
 

@@ -151,7 +151,8 @@ impl Instance {
         let clock = self.stream_clock().update(advance)?;
         let time_ms = clock.time_ms()?;
         if before_ms.is_none() {
-            self.begin_event_time(time_ms, watermarks.first_ms, now_ms);
+            // The time at which reading has begun can come from another tenant's fast clock.
+            self.begin_event_time(time_ms, watermarks.first_ms.min(time_ms), now_ms);
         }
         // The usual expiry, once a second, would leave minutes of a backlog in the edge store.
         let expiry =
