@@ -34,6 +34,8 @@ const MAX_CYCLE: Duration = Duration::from_secs(150);
 /// The bytes of long pushes for which the lowest rate serves one more tenant. They cost about as much CPU time as a small
 /// round. So a tenant that floods the generator cannot take the samples of the others.
 const PUSH_BYTES_PER_TOKEN: f64 = 65_536.0;
+/// The time constant of the moving average of collections. Throttling begins at half of their rate.
+const AVERAGING_TIME: Duration = Duration::from_secs(10);
 /// The time for which unused tokens are kept.
 const BURST: Duration = Duration::from_secs(1);
 
@@ -64,6 +66,8 @@ struct State {
     last_check: Option<Instant>,
     average_delay: Duration,
     tenants: usize,
+    /// The moving average of the collections per second.
+    collection_rate: f64,
     /// `None` while there is enough CPU.
     limit: Option<Limit>,
 }
@@ -91,6 +95,7 @@ impl Throttle {
         let elapsed = now.saturating_duration_since(state.last_tick.replace(now).unwrap_or(now));
         let delay = elapsed.saturating_sub(TICK).min(MAX_DELAY);
         state.add_delay(delay);
+        state.collection_rate *= (-elapsed.div_duration_f64(AVERAGING_TIME)).exp();
         let Some(limit) = &mut state.limit else {
             return;
         };
@@ -171,7 +176,11 @@ impl Throttle {
     }
 
     pub(crate) fn charge(&self, work: Work) {
-        if let Some(limit) = &mut self.0.lock().limit {
+        let state = &mut *self.0.lock();
+        if matches!(work, Work::Collection) {
+            state.collection_rate += 1.0 / AVERAGING_TIME.as_secs_f64();
+        }
+        if let Some(limit) = &mut state.limit {
             *limit.tokens(work) -= 1.0;
         }
     }
@@ -183,8 +192,12 @@ impl State {
         self.average_delay =
             self.average_delay.mul_f64(1.0 - WEIGHT) + delay.min(2 * TICK).mul_f64(WEIGHT);
         if self.limit.is_none() && self.average_delay >= START_DELAY {
-            // It begins at the lowest rate, because a backlog has formed already.
-            self.limit = Some(Limit::default());
+            // A backlog has formed already, so it begins without tokens. From the lowest rate, a short shortage would
+            // postpone collections for long after its end.
+            self.limit = Some(Limit {
+                rate: self.collection_rate / 2.0,
+                ..Limit::default()
+            });
             tracing::warn!(target: LOG_TARGET,
                 "this generator is short of CPU, so tenants may get samples less often; raise its CPU limit or add \
                  generators"
@@ -278,6 +291,34 @@ mod tests {
             };
             assert_eq!([100, 400, 400].map(&mut tick), [false, false, true]);
             assert!((0..60_000 / gap_ms).any(|_| !tick(gap_ms)), "{tenants}");
+        }
+    }
+
+    #[test]
+    fn short_shortage_postpones_collections_by_less_than_half_an_interval() {
+        const INTERVAL_MS: u64 = 15_000;
+        for tenants in [333, 10_000] {
+            let (throttle, begin) = (Throttle::default(), Instant::now());
+            throttle.set_tenants(tenants as usize);
+            let (mut now_ms, mut served, mut longest_ms) = (0, 0, 0);
+            // The machine stays a little busy, and moves of tenants take all tokens that they can get.
+            for gap_ms in [&[100; 300][..], &[400; 2], &[120; 400]].concat() {
+                now_ms += gap_ms;
+                throttle.note_tick(begin + Duration::from_millis(now_ms));
+                while served * INTERVAL_MS / tenants <= now_ms && throttle.admits(Work::Collection)
+                {
+                    throttle.charge(Work::Collection);
+                    longest_ms = longest_ms.max(now_ms - served * INTERVAL_MS / tenants);
+                    served += 1;
+                }
+                while throttle.is_on() && throttle.admits(Work::Requests) {
+                    throttle.charge(Work::Requests);
+                }
+            }
+            assert!(
+                (1_000..INTERVAL_MS / 2).contains(&longest_ms),
+                "{tenants}: {longest_ms} ms"
+            );
         }
     }
 
