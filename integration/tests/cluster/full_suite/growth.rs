@@ -49,18 +49,16 @@ fn thousand_tenants_move_to_nine_new_generators_in_time_and_on_few_threads() -> 
             moved = moves => moved?,
             watched = watch_threads(&cluster, before + 100) => watched?,
         }
-        // If the machine is so busy that heartbeats fail, a round is left out. Its counts must still be exact.
-        let lost_majority = |node: &Node| node.log().contains("reaches no majority");
-        let max_gap = match cluster.generators.iter().any(lost_majority) {
-            true => 3 * INTERVAL,
-            false => 2 * INTERVAL,
-        };
+        for node in &cluster.generators {
+            let log = node.log();
+            ensure!(!log.contains("reaches no majority"), "{log}");
+        }
         let received = cluster.sink.received();
         for tenant in received.tenants() {
             let all = received.series(tenant, CALLS, &[]);
             for pair in all.flat_map(|series| series.points.windows(2)) {
                 let gap = Duration::from_millis(pair[1].0.abs_diff(pair[0].0));
-                let continues = gap < max_gap && pair[0].1 <= pair[1].1;
+                let continues = gap < 2 * INTERVAL && pair[0].1 <= pair[1].1;
                 ensure!(continues, "{tenant}: {pair:?}");
             }
         }
