@@ -88,8 +88,6 @@ fn restart_beside_full_generators_kills_none_and_small_tenants_continue() -> any
         let cgroups: anyhow::Result<Vec<_>> = (0..3).map(|_| Cgroup::new(MEMORY, None)).collect();
         let cgroups = cgroups.map_err(|_| needs::missing("root, to create cgroups"))?;
         let mut cluster = Cluster::start_with(&mut network, SETTINGS, &binary("spanmill")?).await?;
-        // A debug build delivers slowly, so samples of a large tenant can stay on a generator that does not get it.
-        cluster.sink.accept_late_samples();
         let keep = "[{source_labels: [span_name], regex: probe, action: keep}]";
         let config = cluster.config.clone().with(&format!(
             "metrics_generator: {{storage: {{remote_write: [{{url: '{}', write_relabel_configs: {keep}}}]}}}}",
