@@ -278,3 +278,26 @@ fn samples_stop_without_throttling() {
     let mut violations = (0..3).flat_map(|seed| starve(seed, Some(Bug::IgnoresLackOfCpu)));
     assert!(violations.any(|it| it.contains("has no samples")));
 }
+
+#[test]
+fn short_stall_has_short_effects() {
+    let directory = super::data_directory();
+    let mut cluster = Cluster::new(0, Options::default(), directory.path());
+    cluster.start(0);
+    for number in GENERATORS.take(3) {
+        cluster.cpus.entry(number).or_default().cores = Some(1.0);
+        cluster.start(number);
+    }
+    cluster.wait(3_000);
+    let tenant = |number| TenantId::parse(&format!("tenant-0-{number}")).unwrap();
+    let tenants = Vec::from_iter((0..3 * TENANTS_PER_GENERATOR).map(tenant));
+    tenants.iter().for_each(|it| cluster.push_span_of(it));
+    cluster.wait(8 * COLLECTION_INTERVAL_MS);
+    for number in GENERATORS.take(3) {
+        cluster.work(number, || 700_000);
+    }
+    cluster.send_for(&tenants, 1_000);
+    assert!(GENERATORS.take(3).all(|it| cluster.is_throttled(it)));
+    let gap_ms = cluster.send_for(&tenants, 12_000);
+    assert!(gap_ms <= 3 * COLLECTION_INTERVAL_MS, "{gap_ms} ms");
+}
