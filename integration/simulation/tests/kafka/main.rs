@@ -4,6 +4,7 @@
 
 mod cluster;
 mod kafka;
+mod wrong_clock;
 
 use std::ops::Range;
 
@@ -44,6 +45,7 @@ enum Bug {
     FollowsOnlyLeaders,
     IgnoresTheTimeOfTenants,
     IgnoresOrigins,
+    TrustsOneTenant,
 }
 
 /// Returns the first violation.

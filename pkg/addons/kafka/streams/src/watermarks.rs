@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::messages::{DelayedTenant, Report, StreamId, StreamTime};
+use crate::messages::{DelayedTenant, FirstTenant, Report, StreamId, StreamTime};
 use crate::outage::Outage;
 
 /// The time that a stream may lose before tenants stop waiting for it, in milliseconds. They catch up in the rest of
@@ -43,8 +43,10 @@ pub struct Watermarks<'a> {
     reports: &'a Reports,
     time_ms: i64,
     heard_ms: i64,
-    outages: Vec<Outage>,
+    outages: Vec<&'a Outage>,
     delayed: HashMap<&'a str, i64>,
+    /// The first tenant that delays the others most, and the one that delays this tenant most.
+    first_tenants: [Option<&'a FirstTenant>; 2],
     /// The streams for which no tenant waits.
     pub lagging: Vec<StreamId>,
     /// The time at which reading has begun, as far as this generator knows.
@@ -61,7 +63,9 @@ pub struct Watermark<'a> {
     /// The age from which readers skip records; `None` before the first report.
     pub max_backlog_ms: Option<i64>,
     /// The outages in which samples can be wrong.
-    pub outages: &'a [Outage],
+    pub outages: &'a [&'a Outage],
+    /// The tenant's id.
+    pub tenant: &'a str,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -122,6 +126,13 @@ impl Reports {
             let oldest_ms = delayed.entry(tenant.tenant.as_str()).or_insert(i64::MAX);
             *oldest_ms = tenant.time_ms.min(*oldest_ms);
         }
+        let slowest_without = |tenant: Option<&String>| {
+            let all = self.awaited().filter_map(Reported::first_tenant);
+            let others = all.filter(|first| Some(&first.tenant) != tenant);
+            others.min_by_key(|first| first.others_ms)
+        };
+        let slowest = slowest_without(None);
+        let first_tenants = [slowest, slowest_without(slowest.map(|it| &it.tenant))];
         let heard_ms = self.awaited().map(|stream| stream.heard_ms).min();
         let lagging = self
             .streams
@@ -133,8 +144,9 @@ impl Reports {
                 .slowest_ms(|stream| stream.time_ms)
                 .min(self.held_at_ms(now_ms).unwrap_or(i64::MAX)),
             heard_ms: heard_ms.unwrap_or(self.advanced_ms),
-            outages: self.outages.values().copied().collect(),
+            outages: self.outages.values().collect(),
             delayed,
+            first_tenants,
             lagging: lagging.map(|(id, _)| *id).collect(),
             first_ms: self.first_ms,
         }
@@ -150,10 +162,9 @@ impl Reports {
                 true => &mut self.outages,
                 false => &mut self.passed_outages,
             };
-            let known = list.entry(outage.from_ms).or_insert(*outage);
-            known.to_ms = known.to_ms.max(outage.to_ms);
-            known.until_ms = known.until_ms.max(outage.until_ms);
-            known.late_ms = known.late_ms.max(outage.late_ms);
+            list.entry(outage.from_ms)
+                .and_modify(|known| known.merge(outage))
+                .or_insert_with(|| outage.clone());
         }
         for list in [&mut self.outages, &mut self.passed_outages] {
             list.retain(|_, outage| outage.until_ms > oldest_ms);
@@ -231,13 +242,17 @@ impl Reports {
 
 impl Watermarks<'_> {
     /// Returns the watermark of a tenant.
-    pub fn of(&self, tenant: &str) -> Watermark<'_> {
+    pub fn of<'a>(&'a self, tenant: &'a str) -> Watermark<'a> {
         let own_ms = self.delayed.get(tenant).copied().unwrap_or(i64::MAX);
+        let first_tenants = self.first_tenants.iter().flatten();
+        let others = first_tenants.filter(|first| first.tenant != tenant);
+        let others_ms = others.map(|first| first.others_ms);
         Watermark {
-            time_ms: self.time_ms.min(own_ms),
+            time_ms: others_ms.fold(self.time_ms.min(own_ms), i64::min),
             heard_ms: self.heard_ms,
             max_backlog_ms: self.reports.max_backlog_ms,
             outages: &self.outages,
+            tenant,
         }
     }
 
@@ -246,6 +261,7 @@ impl Watermarks<'_> {
         let mut all = self
             .outages
             .iter()
+            .copied()
             .chain(self.reports.passed_outages.values());
         all.any(|outage| outage.covers(time_ms))
     }
@@ -258,6 +274,10 @@ impl Watermarks<'_> {
 }
 
 impl Reported {
+    fn first_tenant(&self) -> Option<&FirstTenant> {
+        self.report.get(self.index)?.first_tenant.as_ref()
+    }
+
     /// Returns the number of streams that it stands for.
     fn streams(&self) -> usize {
         let entry = self.report.get(self.index);
