@@ -1,4 +1,4 @@
-//! What a tenant's series cost at a destination. See docs/operators/billed-samples.md.
+//! What a tenant's series cost at a destination. See docs/operators/low-cost.md.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
 //! Estimates a tenant's billed samples with its present and with other settings, and finds the changes that would
-//! save most. See docs/operators/billed-samples.md.
+//! save most. See docs/operators/low-cost.md.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
