@@ -20,6 +20,7 @@ use spanmill_integration::spanmill::Builder;
 use spanmill_integration::traces::{SpanKind, Traces, post, text_attribute};
 use spanmill_integration::{Spanmill, eventually};
 
+mod crowded;
 mod protocols;
 mod retries;
 mod same_as_separate;

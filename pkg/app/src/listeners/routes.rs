@@ -235,6 +235,7 @@ impl Routes<'_> {
         }
         if let Some(cluster) = &self.services.cluster {
             router = router.merge(once_restored(cluster.heartbeat_routes(nodes.clone())));
+            router = router.merge(cluster.existing_tenant_routes(nodes.clone()));
             let layers = self.stored_layers.clone();
             router = router.merge(PeerOverrides::routes(layers, nodes.clone()));
             if self.distributor.is_some() {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use distributor::{
-    ClusterPusher, ClusterPusherDependencies, Distributor, Existence, Limits, LocalGenerator,
-    SharedRequests, UsageTracker,
+    ClusterPusher, ClusterPusherDependencies, Distributor, Limits, LocalGenerator, SharedRequests,
+    UsageTracker,
 };
 use forwarders::Forwarders;
 use generator::Generator;
@@ -73,22 +73,22 @@ fn shared_requests(common: &Common<'_>, mode: &Mode<()>) -> Option<SharedRequest
     let deduplicates = common.config.metrics_generator.deduplicate_pushes;
     let history = deduplicates.then(|| history.unwrap_or_default());
     let (overrides, accounts) = (common.overrides.clone(), common.stored_layers.accounts());
-    let directory = mode.cluster().map(|it| it.directory.clone());
-    let generator = mode.generator().cloned();
-    SharedRequests::new(&common.config.distributor.tenant, history, move |tenants| {
-        let mut found = match &directory {
-            Some(directory) => directory.find_series(tenants),
-            None => vec![Existence::Unknown; tenants.len()],
-        };
-        for (existence, tenant) in found.iter_mut().zip(tenants) {
-            if overrides.has_tenant(tenant)
-                || accounts.has(tenant)
-                || generator.as_ref().is_some_and(|it| it.has_tenant(tenant))
-            {
-                *existence = Existence::Known;
+    let (cluster, generator) = (mode.cluster().cloned(), mode.generator().cloned());
+    let config = &common.config.distributor.tenant;
+    SharedRequests::new(config, history, move |mut tenants| {
+        tenants.retain(|tenant| {
+            !overrides.has_tenant(tenant)
+                && !accounts.has(tenant)
+                && !generator.as_ref().is_some_and(|it| it.has_tenant(tenant))
+        });
+        let cluster = cluster.clone();
+        Box::pin(async move {
+            if let Some(cluster) = cluster {
+                let existing = cluster.tenants_with_series(&tenants).await;
+                tenants.retain(|tenant| !existing.contains(tenant));
             }
-        }
-        found
+            tenants.into_iter().collect()
+        })
     })
 }
 

@@ -5,6 +5,7 @@ mod change_notices;
 mod cpu_usage;
 mod crash_loop;
 mod edge_rebalancer;
+mod existing_tenants;
 mod health_checks;
 mod heartbeats;
 mod home_calls;

@@ -62,6 +62,8 @@ pub enum NodeMethod {
     StoredOverrides,
     /// As `Deletions`, unless the caller knows their digest.
     NewDeletions,
+    /// Returns those of some tenants whose series this node has announced.
+    WithSeries,
 }
 
 impl NodeMethod {
@@ -187,6 +189,7 @@ mod tests {
             "LogLevel",
             "StoredOverrides",
             "NewDeletions",
+            "WithSeries",
         ];
         let paths: Vec<_> = NodeMethod::VARIANTS.iter().map(|it| it.path()).collect();
         assert_eq!(paths, names.map(|name| format!("/spanmill.v1.Node/{name}")));

@@ -38,7 +38,7 @@ pub use metrics::{DistributorMetrics, TenantTotals};
 pub use push_history::{PushHistory, RECORD_PUSHES};
 pub use rejections::RejectedRequests;
 pub use route::{ClusterPusher, ClusterPusherDependencies, LocalGenerator};
-pub use shared_requests::{Existence, SharedRequests};
+pub use shared_requests::SharedRequests;
 pub use tenant_attributes::{ResourceTenant, ResourceTenantError, TenantAttributes};
 pub use usage::UsageTracker;
 

@@ -7,12 +7,13 @@
 mod attempt;
 mod partial_success;
 
-use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use model::{Push, PushOutcome, TenantId};
 use otlp::{Request, validate};
@@ -60,27 +61,14 @@ pub struct SharedRequests {
     attributes: TenantAttributes,
     max_tenants: usize,
     new_tenants: TenantRate,
-    /// The tenants that probably exist. A rate bounds the false positives among them.
-    probable_tenants: TenantRate,
-    look_up: Box<LookUp>,
+    find_new: Box<FindNew>,
     /// `None` if equal requests are not retries.
     history: Option<PushHistory>,
     /// One for each of [`NotAdmitted::VARIANTS`].
     logs: Vec<LogThrottle>,
 }
 
-/// The evidence that a tenant exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Existence {
-    /// There is none, so the tenant is new.
-    Unknown,
-    /// Only a Bloom filter with many false positives has the tenant.
-    Probable,
-    /// The tenant exists.
-    Known,
-}
-
-type LookUp = dyn Fn(&[&TenantId]) -> Vec<Existence> + Send + Sync;
+type FindNew = dyn Fn(Vec<TenantId>) -> BoxFuture<'static, HashSet<TenantId>> + Send + Sync;
 
 /// A limit on the number of tenants in a minute.
 struct TenantRate {
@@ -106,20 +94,22 @@ struct TenantPart {
 }
 
 impl SharedRequests {
-    /// Returns `None` if only headers name tenants. `look_up` returns one result for each of the tenants that have
-    /// not sent to this distributor. Without a `history`, a retry repeats all parts.
+    /// Returns `None` if only headers name tenants. `find_new` gets the tenants that have not sent to this
+    /// distributor, and returns those that do not exist elsewhere. Without a `history`, a retry repeats all parts.
     pub fn new(
         config: &TenantSourceConfig,
         history: Option<PushHistory>,
-        look_up: impl Fn(&[&TenantId]) -> Vec<Existence> + Send + Sync + 'static,
+        find_new: impl Fn(Vec<TenantId>) -> BoxFuture<'static, HashSet<TenantId>>
+        + Send
+        + Sync
+        + 'static,
     ) -> Option<Self> {
         let log = |_| LogThrottle::new(LOG_INTERVAL);
         Some(Self {
             attributes: TenantAttributes::new(config)?,
             max_tenants: config.max_tenants_per_request as usize,
             new_tenants: TenantRate::new(config.max_new_tenants_per_minute),
-            probable_tenants: TenantRate::new(config.max_tenants_per_request),
-            look_up: Box::new(look_up),
+            find_new: Box::new(find_new),
             history,
             logs: NotAdmitted::VARIANTS.iter().map(log).collect(),
         })
@@ -127,12 +117,6 @@ impl SharedRequests {
 
     pub(crate) fn attributes(&self) -> &TenantAttributes {
         &self.attributes
-    }
-
-    /// Counts a tenant that is not known to exist, if a rate has room for it.
-    fn admits(&self, existence: Existence, now: Instant) -> bool {
-        existence == Existence::Probable && self.probable_tenants.admits(now)
-            || self.new_tenants.admits(now)
     }
 }
 
@@ -174,7 +158,7 @@ impl Distributor {
         let key = shared.history.as_ref().map(|_| request.key(shared));
         let client = budget_id(&request.client);
         let mut attempt = Attempt::begin(self, shared, request.receiver, client, key).await;
-        let parts = self.admit_parts(shared, &request, &mut attempt)?;
+        let parts = self.admit_parts(shared, &request, &mut attempt).await?;
         // From here on each part counts towards its tenant's memory. With both reservations, a request that fits only
         // alone would never succeed.
         drop(request);
@@ -185,7 +169,7 @@ impl Distributor {
     }
 
     /// Returns the parts whose tenants may get spans, except those that an earlier attempt has settled.
-    fn admit_parts(
+    async fn admit_parts(
         &self,
         shared: &SharedRequests,
         request: &SharedRequest,
@@ -223,23 +207,20 @@ impl Distributor {
                 others.push((index, tenant, part, spans));
             }
         }
-        let tenants = Vec::from_iter(others.iter().map(|(_, tenant, ..)| *tenant));
-        let found = match tenants.is_empty() {
-            true => Vec::new(),
-            false => (shared.look_up)(&tenants),
+        let tenants = Vec::from_iter(others.iter().map(|(_, tenant, ..)| (*tenant).clone()));
+        let new = match tenants.is_empty() {
+            true => HashSet::new(),
+            false => (shared.find_new)(tenants).await,
         };
-        let mut others = Vec::from_iter(found.into_iter().zip(others));
-        others.sort_by_key(|(existence, _)| Reverse(*existence));
+        admitted.extend(others.extract_if(.., |(_, tenant, ..)| !new.contains(*tenant)));
         let now = Instant::now();
-        for (existence, (index, tenant, part, spans)) in others {
+        for (index, tenant, part, spans) in others {
             let name = tenant.as_str();
-            if existence == Existence::Known {
-                admitted.push((index, tenant, part, spans));
-            } else if attempt.is_settled(index) {
+            if attempt.is_settled(index) {
                 // An earlier attempt has applied the limits to it.
             } else if admitted.len() >= shared.max_tenants {
                 attempt.not_admitted(index, NotAdmitted::TooManyTenants, name, spans);
-            } else if !shared.admits(existence, now) {
+            } else if !shared.new_tenants.admits(now) {
                 attempt.not_admitted(index, NotAdmitted::TooManyNewTenants, name, spans);
             } else {
                 admitted.push((index, tenant, part, spans));

@@ -11,7 +11,6 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use distributor::Existence;
 use generator::{Generator, shard_settings};
 use model::TenantId;
 use overrides::Overrides;
@@ -20,8 +19,8 @@ use ring::{FormerGenerator, MemberStatus, Ring, StoppedGenerator};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-pub(super) use self::announcement::DataKind;
-use self::announcement::{Announcement, find_series, has_bucket, may_have};
+use self::announcement::{Announcement, has_bucket, may_have};
+pub(super) use self::announcement::{DataKind, SeriesFilter};
 use self::shard_history::ShardHistory;
 use crate::{GeneratorRole, ShutdownGroup};
 
@@ -51,6 +50,15 @@ struct OwnTenants {
     announcement: Announcement,
     /// The tenants with stored spans, each with the time from which all nodes ask this one.
     asked_from: HashMap<TenantId, Instant>,
+    /// The tenants in the announcement's filter of series.
+    with_series: HashSet<TenantId>,
+}
+
+impl OwnTenants {
+    fn set_series(&mut self, tenants: HashSet<TenantId>) {
+        self.announcement.set(DataKind::Series, tenants.iter());
+        self.with_series = tenants;
+    }
 }
 
 impl TenantDirectory {
@@ -86,7 +94,7 @@ impl TenantDirectory {
     /// Announces the tenants on the disk, so that a slow start affects no others.
     pub fn announce_saved(&self, with_spans: Vec<TenantId>, with_series: &HashSet<TenantId>) {
         let mut own = self.0.own.write();
-        own.announcement.set(DataKind::Series, with_series.iter());
+        own.set_series(with_series.clone());
         self.0.add_and_publish(&mut own, with_spans);
     }
 
@@ -123,7 +131,7 @@ impl TenantDirectory {
             );
         }
         let mut own = self.0.own.write();
-        own.announcement.set(DataKind::Series, with_series.iter());
+        own.set_series(with_series);
         own.announcement
             .set(DataKind::Requests, with_requests.iter());
         drop(own);
@@ -171,10 +179,9 @@ impl TenantDirectory {
         true
     }
 
-    /// Returns for each tenant whether a generator has announced series of it.
-    pub fn find_series(&self, tenants: &[&TenantId]) -> Vec<Existence> {
-        let members = self.0.ring.members();
-        find_series(members.iter().map(|status| &*status.announcement), tenants)
+    /// Returns whether this node has announced series of a tenant.
+    pub(super) fn has_series(&self, tenant: &TenantId) -> bool {
+        self.0.own.read().with_series.contains(tenant)
     }
 
     /// Returns the ids of the members that may have one kind of a tenant's data, including dead ones.

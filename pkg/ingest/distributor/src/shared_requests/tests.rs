@@ -106,13 +106,9 @@ impl Setup {
     }
 }
 
-fn by_name(tenants: &[&TenantId]) -> Vec<Existence> {
-    let existence = |tenant: &&TenantId| match tenant.as_str() {
-        name if name.starts_with("known") => Existence::Known,
-        name if name.starts_with("probable") => Existence::Probable,
-        _ => Existence::Unknown,
-    };
-    tenants.iter().map(existence).collect()
+fn by_name(mut tenants: Vec<TenantId>) -> BoxFuture<'static, HashSet<TenantId>> {
+    tenants.retain(|tenant| !tenant.as_str().starts_with("known"));
+    Box::pin(async { tenants.into_iter().collect() })
 }
 
 fn request_with(spans: usize, tenants: impl IntoIterator<Item = impl Into<String>>) -> Bytes {
@@ -193,7 +189,7 @@ async fn disconnect_refunds_only_the_parts_that_had_not_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tenants_that_only_probably_exist_have_limits() {
+async fn only_new_tenants_have_limits() {
     let mut config = by_attribute();
     (
         config.max_tenants_per_request,
@@ -202,16 +198,12 @@ async fn tenants_that_only_probably_exist_have_limits() {
     let setup = Setup::new(&config, MemoryBudget::unlimited());
     for (tenants, discards) in [
         (
-            vec!["probable1", "probable2", "known1"],
-            "too_many_tenants: 1 spans of probable2 (",
-        ),
-        (
-            vec!["new", "probable3", "probable1"],
+            vec!["new", "known1", "known2", "known3"],
             "too_many_tenants: 1 spans of new (",
         ),
         (
-            vec!["probable4", "known2"],
-            "too_many_new_tenants: 1 spans of probable4 (",
+            vec!["new", "known4"],
+            "too_many_new_tenants: 1 spans of new (",
         ),
     ] {
         let outcome = setup.push(&request_with(1, tenants)).await.unwrap();
@@ -325,9 +317,7 @@ fn new_tenants_are_admitted_at_their_rate_for_a_minute() {
     let start = Instant::now();
     let admitted_after = |seconds| {
         let now = start + Duration::from_secs(seconds);
-        (0..10)
-            .filter(|_| shared.admits(Existence::Unknown, now))
-            .count()
+        (0..10).filter(|_| shared.new_tenants.admits(now)).count()
     };
     assert_eq!([0, 14, 31, 600].map(admitted_after), [4, 0, 2, 4]);
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use distributor::Existence;
 use model::TenantId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -82,25 +81,26 @@ pub(super) fn may_have(announcement: &str, kind: DataKind, tenant: &TenantId) ->
     }
 }
 
-/// Returns for each tenant the best evidence of its series. A filter that contains every tenant is none.
-pub(super) fn find_series<'a>(
-    announcements: impl Iterator<Item = &'a str>,
-    tenants: &[&TenantId],
-) -> Vec<Existence> {
-    let mut found = vec![Existence::Unknown; tenants.len()];
-    let filters = announcements.filter_map(|text| text.split(',').nth(DataKind::Series as usize));
-    for filter in filters.filter(|filter| !matches!(*filter, "" | FULL)) {
-        let evidence = match filter.len() < MAX_SERIES_CHARS {
-            true => Existence::Known,
-            false => Existence::Probable,
-        };
-        for (best, tenant) in found.iter_mut().zip(tenants) {
-            if *best < evidence && contains(filter, tenant) {
-                *best = evidence;
-            }
-        }
+/// A node's filter of the tenants with series.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SeriesFilter<'a>(&'a str);
+
+impl<'a> SeriesFilter<'a> {
+    /// Returns `None` if an announcement has no such tenants.
+    pub(crate) fn of(announcement: &'a str) -> Option<Self> {
+        let filter = announcement.split(',').nth(DataKind::Series as usize)?;
+        (!filter.is_empty()).then_some(Self(filter))
     }
-    found
+
+    /// Returns whether the filter has too many false positives to show that a tenant exists.
+    pub(crate) fn is_crowded(self) -> bool {
+        self.0 == FULL || self.0.len() >= MAX_SERIES_CHARS
+    }
+
+    /// Returns `false` only if the node has not announced the tenant.
+    pub(crate) fn contains(self, tenant: &TenantId) -> bool {
+        contains(self.0, tenant)
+    }
 }
 
 /// Returns whether a filter, which must not be empty, has all bits of a tenant. Unreadable bits count as set.
@@ -169,21 +169,15 @@ mod tests {
 
     #[test]
     fn only_a_filter_with_few_false_positives_shows_that_a_tenant_exists() {
-        let all = tenants(7_000);
-        for (name, ranges, expected) in [
-            ("sparse", [0..1_228, 0..0], Existence::Known),
-            ("crowded", [0..1_229, 1..3], Existence::Probable),
-            ("both", [0..2, 0..5_000], Existence::Known),
-            ("full", [0..7_000, 1..3], Existence::Unknown),
-        ] {
-            let texts = ranges.map(|range| {
-                let mut announcement = Announcement::default();
-                announcement.set(DataKind::Series, all[range].iter());
-                announcement.encode(false)
-            });
-            let texts = texts.iter().map(|text| &**text).chain([""]);
-            assert_eq!(find_series(texts, &[&all[0]]), [expected], "{name}");
+        for (count, is_crowded) in [(1, false), (1_228, false), (1_229, true), (7_000, true)] {
+            let (all, mut announcement) = (tenants(count), Announcement::default());
+            announcement.set(DataKind::Series, all.iter());
+            let text = announcement.encode(false);
+            let filter = SeriesFilter::of(&text).unwrap();
+            assert_eq!(filter.is_crowded(), is_crowded, "{count}");
+            assert!(all.iter().all(|tenant| filter.contains(tenant)), "{count}");
         }
+        assert!(SeriesFilter::of("").or(SeriesFilter::of("0,,0")).is_none());
     }
 
     #[test]
