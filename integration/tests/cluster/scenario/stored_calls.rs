@@ -18,6 +18,8 @@ pub(super) struct StoredCalls {
     pub(super) sample_times: Vec<f64>,
     /// The times at which that series rose.
     pub(super) rise_times: Vec<f64>,
+    /// The times at which any fallback series with that span name rose, unsorted.
+    pub(super) fallback_rise_times: Vec<f64>,
 }
 
 impl StoredCalls {
@@ -33,19 +35,25 @@ impl StoredCalls {
 
     fn add(&mut self, series: &Series) {
         let name = &series.labels["span_name"];
+        // Fallback series add to the increase, but must not hide a gap in the ordinary ones. They can begin anew.
+        let is_ordinary = !series.labels.contains_key("spanmill_fallback");
         let mut previous = 0;
         for (index, &(time, value)) in series.values.iter().enumerate() {
             let value = value as u64;
             self.increase += value.checked_sub(previous).unwrap_or(value);
             if value < previous && value == 0 {
-                self.resets += 1;
+                self.resets += usize::from(is_ordinary);
             } else if value < previous {
                 self.falls
                     .push(format!("{name} from {previous} to {value} at {time}"));
             }
-            if name == STEADY_NAME && index > 0 {
+            let rise = (value > previous).then_some(time);
+            if name == STEADY_NAME && index > 0 && is_ordinary {
                 self.sample_times.push(time);
-                self.rise_times.extend((value > previous).then_some(time));
+                self.rise_times.extend(rise);
+            } else if name == STEADY_NAME {
+                self.fallback_rise_times
+                    .extend(rise.filter(|_| !is_ordinary));
             }
             previous = value;
         }
