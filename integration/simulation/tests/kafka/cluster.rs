@@ -28,6 +28,8 @@ pub(super) struct Cluster {
     pub(super) kafka: Kafka,
     pub(super) readers: Vec<Process>,
     pub(super) is_running: bool,
+    /// The limit for the queues of each reader.
+    pub(super) queue_bytes: usize,
     homes: [Home; TENANTS],
     reports: Reports,
     gossip: Vec<Peer>,
@@ -80,6 +82,7 @@ impl Cluster {
             kafka: Kafka::new(seed),
             readers: (0..READERS).map(Process::new).collect(),
             is_running: true,
+            queue_bytes: 1 << 20,
             homes: Default::default(),
             reports: Reports::default(),
             gossip: Vec::new(),
@@ -139,31 +142,38 @@ impl Cluster {
     /// Checks the counts and the samples. Samples may be missing only in `gap`.
     pub(super) fn check(&self, gap: Option<Range<i64>>, max_delay_ms: i64) -> Result<(), String> {
         self.check_counts()?;
-        for (tenant, home) in self.homes.iter().enumerate() {
-            let times = self.times(tenant);
-            let (mut last_ms, end) = (START_MS + INTERVAL_MS, (self.now_ms, times.len(), 0));
-            for &(time_ms, count, delay_ms) in home.samples.iter().chain([&end]) {
-                let until = |time_ms| times.partition_point(|it| *it <= time_ms);
-                let is_excused = gap
-                    .as_ref()
-                    .is_some_and(|it| it.contains(&last_ms) && it.contains(&time_ms));
-                let fault = if count < until(time_ms - TOLERANCE_MS) {
-                    "is too low"
-                } else if count > until(time_ms + TOLERANCE_MS) {
-                    "is too high"
-                } else if delay_ms > max_delay_ms {
-                    "is late"
-                } else if time_ms - last_ms > 20_000 && !is_excused {
-                    "follows a gap"
-                } else {
-                    last_ms = time_ms;
-                    continue;
-                };
-                let (second, truth) = ((time_ms - START_MS) / 1_000, until(time_ms));
-                return Err(format!(
-                    "the sample at {second} s {fault}: {count} of {truth}, after {delay_ms} ms"
-                ));
-            }
+        let mut tenants = (0..TENANTS).filter(|it| self.kafka.pauses_ms[*it].is_some());
+        tenants.try_for_each(|tenant| self.check_samples(tenant, gap.as_ref(), max_delay_ms))
+    }
+
+    /// Checks that each sample of a tenant has the records of its time.
+    pub(super) fn check_samples(
+        &self,
+        tenant: usize,
+        gap: Option<&Range<i64>>,
+        max_delay_ms: i64,
+    ) -> Result<(), String> {
+        let (home, times) = (&self.homes[tenant], self.times(tenant));
+        let (mut last_ms, end) = (START_MS + INTERVAL_MS, (self.now_ms, times.len(), 0));
+        for &(time_ms, count, delay_ms) in home.samples.iter().chain([&end]) {
+            let until = |time_ms| times.partition_point(|it| *it <= time_ms);
+            let is_excused = gap.is_some_and(|it| it.contains(&last_ms) && it.contains(&time_ms));
+            let fault = if count < until(time_ms - TOLERANCE_MS) {
+                "is too low"
+            } else if count > until(time_ms + TOLERANCE_MS) {
+                "is too high"
+            } else if delay_ms > max_delay_ms {
+                "is late"
+            } else if time_ms - last_ms > 20_000 && !is_excused {
+                "follows a gap"
+            } else {
+                last_ms = time_ms;
+                continue;
+            };
+            let (second, truth) = ((time_ms - START_MS) / 1_000, until(time_ms));
+            return Err(format!(
+                "the sample at {second} s {fault}: {count} of {truth}, after {delay_ms} ms"
+            ));
         }
         Ok(())
     }
@@ -182,6 +192,7 @@ impl Cluster {
         }
         for number in 0..READERS {
             let process = &mut self.readers[number];
+            process.reader.set_max_bytes(self.queue_bytes);
             process.probe(&self.kafka, self.bug, now);
             process.sharing.update(self.gossip.clone(), now);
             process.read(&mut self.kafka, now);
@@ -194,7 +205,8 @@ impl Cluster {
         }
         let watermarks = self.reports.watermarks(self.now_ms);
         for (tenant, home) in self.homes.iter_mut().enumerate() {
-            let mut watermark = watermarks.of(&tenant.to_string());
+            let id = tenant.to_string();
+            let mut watermark = watermarks.of(&id);
             if self.bug == Some(Bug::WritesSpoiledSamples) {
                 watermark.outages = &[];
             }
@@ -225,6 +237,10 @@ impl Cluster {
             report
                 .outages
                 .retain(|_| self.bug != Some(Bug::TakesTheEndForSilence));
+            for stream in &mut report.streams {
+                let first = &mut stream.first_tenant;
+                first.take_if(|_| self.bug == Some(Bug::TrustsOneTenant));
+            }
             self.reports
                 .add(report, request.max_backlog_ms, self.now_ms);
         }
@@ -257,7 +273,7 @@ impl Cluster {
 impl Process {
     fn new(number: usize) -> Self {
         let id: Arc<str> = format!("reader-{number}").into();
-        let mut reader = Reader::new(&id, Duration::from_secs(3_000), 1 << 20);
+        let mut reader = Reader::new(&id, Duration::from_secs(3_000), 0);
         reader.set_all_streams(PARTITIONS as u32);
         Self {
             cut_from: 0..0,
