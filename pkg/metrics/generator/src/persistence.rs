@@ -1,6 +1,6 @@
 //! Restores all tenants at a start, and completes their states at a planned stop.
 //!
-//! docs/concepts/restarts.md describes what survives a restart.
+//! docs/concepts/guarantees.md describes what survives a restart.
 
 use std::io;
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! Saves a registry and restores it, so that counters continue after a restart. See
-//! docs/concepts/restarts.md.
+//! docs/concepts/guarantees.md.
 //!
 //! Slots are written and read one at a time, so this does not need twice the registry's memory. The
 //! snapshot does not contain the estimates of rejected label sets, nor hashes, because they are
