@@ -22,7 +22,7 @@ use spanmill_integration::{Spanmill, eventually};
 
 mod crowded;
 mod protocols;
-mod retries;
+pub(crate) mod retries;
 mod same_as_separate;
 
 const NAMESPACE: &str = "k8s.namespace.name";

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use spanmill_integration::binaries::binary;
 use spanmill_integration::{ClusterConfig, Exposition, Network, Node, Target};
 
 use super::*;
@@ -128,14 +129,27 @@ async fn invalid_settings_of_all_tenants_cause_a_retry() -> anyhow::Result<()> {
 
 #[test]
 fn at_another_distributor() -> anyhow::Result<()> {
+    in_a_cluster(&binary("spanmill")?)
+}
+
+/// Retries at another distributor. The generator and a further distributor run `program`, and know only headers.
+pub(crate) fn in_a_cluster(program: &Path) -> anyhow::Result<()> {
     Network::run(async |mut network| {
         let directory = tempfile::tempdir()?;
         // The network is isolated, so all its ports are free.
         let [up, down] = [5001, 5002].map(|port| format!("{}:{port}", network.own_address()));
-        let [g1, d1, d2] = network.add_hosts(["g1", "d1", "d2"])?;
-        let config = ClusterConfig::seeded_by(&[&g1]).with(BY_ATTRIBUTE)?;
+        let [g1, d0, d1, d2] = network.add_hosts(["g1", "d0", "d1", "d2"])?;
+        let config = ClusterConfig::seeded_by(&[&g1]).with("multitenancy_enabled: true")?;
         let config = config.with(&settings(directory.path(), &up, &down)?)?;
-        let generator = Node::start(g1, Target::Generator, &config).await?;
+        let start = async |host, target| {
+            let mut node = Node::new(host, target, &config)?;
+            node.set_program(program);
+            node.begin()?;
+            node.ready().await.map(|()| node)
+        };
+        let generator = start(g1, Target::Generator).await?;
+        let by_header = start(d0, Target::Distributor).await?;
+        let config = config.clone().with(BY_ATTRIBUTE)?;
         let first = Node::start(d1, Target::Distributor, &config).await?;
         let second = Node::start(d2, Target::Distributor, &config).await?;
         eventually("the distributors to know each other", || async {
@@ -151,6 +165,11 @@ fn at_another_distributor() -> anyhow::Result<()> {
         refuse_and_retry([&up, &down], urls, &generator.admin("")).await?;
         assert_counted_once(&[first.metrics().await?, second.metrics().await?]);
 
+        // The records of parts have not disturbed the distributor that has no use for them.
+        let named = post(&by_header.otlp_http(), &mixed(&[("", 2)]), Some("named")).await?;
+        assert_eq!(partial(named.accepted()?), (0, "".into()));
+        usage(&generator.admin(""), &[("named", 2), ("good", 10)]).await?;
+
         // A new distributor learns from the generator which tenants exist.
         let [d3] = network.add_hosts(["d3"])?;
         let config = config.with("distributor: {tenant: {max_new_tenants_per_minute: 0}}")?;
@@ -162,7 +181,7 @@ fn at_another_distributor() -> anyhow::Result<()> {
             Ok(())
         })
         .await?;
-        for mut node in [third, second, first, generator] {
+        for mut node in [third, second, first, by_header, generator] {
             node.stop().await?;
         }
         Ok(())

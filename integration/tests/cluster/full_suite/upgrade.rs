@@ -94,6 +94,11 @@ fn upgrade_from_c51a6e06_and_back_loses_and_doubles_nothing() -> anyhow::Result<
 }
 
 #[test]
+fn shared_client_is_counted_once_beside_c51a6e06() -> anyhow::Result<()> {
+    crate::shared_client::retries::in_a_cluster(&V0_3_0.program()?)
+}
+
+#[test]
 fn upgrade_from_c51a6e06_with_helpers_loses_no_duration() -> anyhow::Result<()> {
     upgrade_node_by_node_and_back(V0_3_0, WITH_HELPERS)
 }
