@@ -207,6 +207,8 @@ impl Distributor {
                 others.push((index, tenant, part, spans));
             }
         }
+        // An earlier attempt has applied the limits to the parts that it has settled.
+        others.retain(|(index, ..)| !attempt.is_settled(*index));
         let tenants = Vec::from_iter(others.iter().map(|(_, tenant, ..)| (*tenant).clone()));
         let new = match tenants.is_empty() {
             true => HashSet::new(),
@@ -216,9 +218,7 @@ impl Distributor {
         let now = Instant::now();
         for (index, tenant, part, spans) in others {
             let name = tenant.as_str();
-            if attempt.is_settled(index) {
-                // An earlier attempt has applied the limits to it.
-            } else if admitted.len() >= shared.max_tenants {
+            if admitted.len() >= shared.max_tenants {
                 attempt.not_admitted(index, NotAdmitted::TooManyTenants, name, spans);
             } else if !shared.new_tenants.admits(now) {
                 attempt.not_admitted(index, NotAdmitted::TooManyNewTenants, name, spans);

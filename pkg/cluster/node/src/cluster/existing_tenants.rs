@@ -13,9 +13,9 @@ use super::Cluster;
 use super::tenant_directory::SeriesFilter;
 use crate::rpc::{Audience, Call, CallRoutes, Encoded, NodeMethod};
 
-/// A client's request waits for this call. The Collector's timeout is 5 seconds.
+/// A request waits for this call, and then up to 4 seconds for a silent generator. The Collector's timeout is 5 seconds.
 const WITH_SERIES: Call<Vec<String>, Vec<String>> =
-    Call::new(NodeMethod::WithSeries, Duration::from_secs(2), |_| {
+    Call::new(NodeMethod::WithSeries, Duration::from_millis(800), |_| {
         Audience::All
     });
 
@@ -26,8 +26,7 @@ const MAX_TENANTS: usize = 4_096;
 const MAX_REQUEST_BYTES: usize = 1 << 20;
 
 impl Cluster {
-    /// Returns those of `tenants` whose series a generator has announced. A crowded filter counts only as far as its
-    /// generator confirms it. Cancel-safe.
+    /// Returns those of `tenants` whose series a generator has announced. Cancel-safe.
     pub async fn tenants_with_series(&self, tenants: &[TenantId]) -> HashSet<TenantId> {
         let members = self.ring.members();
         let filters = members
@@ -41,12 +40,19 @@ impl Cluster {
             let candidates = Vec::from_iter(unknown.iter().filter(|it| filter.contains(it)));
             for chunk in candidates.chunks(MAX_TENANTS) {
                 let names = Vec::from_iter(chunk.iter().map(ToString::to_string));
-                requests.push((&status.member, names));
+                requests.push((&status.member, filter, names));
             }
         }
-        let calls = (requests.iter()).map(|(node, names)| self.call(node, WITH_SERIES, names));
-        let responses = join_all(calls).await.into_iter();
-        let names = responses.filter_map(|it| it.response.ok()).flatten();
+        let ask = |(node, filter, names): (_, SeriesFilter<'_>, Vec<String>)| {
+            // Without a response, some false positives do less harm than the lost spans of existing tenants.
+            let is_evidence = !filter.is_full();
+            async move {
+                let confirmed = self.call(node, WITH_SERIES, &names).await.response;
+                confirmed.ok().or(is_evidence.then_some(names))
+            }
+        };
+        let responses = join_all(requests.into_iter().map(ask)).await;
+        let names = responses.into_iter().flatten().flatten();
         found.extend(names.filter_map(|name| TenantId::parse(&name).ok()));
         found
     }

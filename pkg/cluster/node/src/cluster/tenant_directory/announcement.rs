@@ -94,7 +94,12 @@ impl<'a> SeriesFilter<'a> {
 
     /// Returns whether the filter has too many false positives to show that a tenant exists.
     pub(crate) fn is_crowded(self) -> bool {
-        self.0 == FULL || self.0.len() >= MAX_SERIES_CHARS
+        self.is_full() || self.0.len() >= MAX_SERIES_CHARS
+    }
+
+    /// Returns whether the filter contains every tenant.
+    pub(crate) fn is_full(self) -> bool {
+        self.0 == FULL
     }
 
     /// Returns `false` only if the node has not announced the tenant.
