@@ -75,10 +75,19 @@ pub struct Control {
     pub explanation: String,
     /// The type of its value.
     pub kind: Kind,
-    /// Whether its values are names of attributes.
-    pub names_attributes: bool,
+    /// The attributes that its values name; `None` if they are no names of attributes.
+    pub names_attributes: Option<AttributeScope>,
     /// An example in YAML; empty if it has none.
     pub example: String,
+}
+
+/// The attributes that a setting reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AttributeScope {
+    /// Those of spans and of resources.
+    Any,
+    /// Only those of resources.
+    Resource,
 }
 
 /// The type of a control's value. Choices have a name and an explanation.
@@ -174,13 +183,14 @@ fn add_controls(
     }
     let text = description(tree, property).replace('\n', " ");
     let example = property.get(EXAMPLE).and_then(Value::as_str);
+    let scope = property.get(NAMES_ATTRIBUTES);
     controls.push(Control {
         path,
         group,
         name,
         explanation: text.split(" Default:").next().unwrap_or(&text).to_owned(),
         kind: kind_of(tree, property),
-        names_attributes: property.get(NAMES_ATTRIBUTES).is_some(),
+        names_attributes: scope.and_then(|it| AttributeScope::deserialize(it).ok()),
         example: example.unwrap_or_default().to_owned(),
     });
 }
@@ -230,7 +240,7 @@ mod tests {
             name: "Colors".to_owned(),
             explanation: "Colors of the spans.".to_owned(),
             kind: Kind::Texts,
-            names_attributes: false,
+            names_attributes: None,
             example: String::new(),
         };
         let schema = schemars::schema_for!(Block);

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::form::Group;
-use crate::marks::{empty_inherits, names_attributes, tenants_may_set};
+use crate::marks::{empty_inherits, names_resource_attributes, tenants_may_set};
 
 /// Settings of the host-info processor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -14,7 +14,7 @@ pub struct HostInfoConfig {
     /// `k8s.node.name`, `host.id`.
     #[serde(alias = "host_identifies")]
     #[schemars(transform = tenants_may_set(Group::Hosts, "Attributes that identify a host"))]
-    #[schemars(transform = names_attributes)]
+    #[schemars(transform = names_resource_attributes)]
     pub host_identifiers: Vec<String>,
     /// Name of the metric. Default: `traces_host_info`.
     #[schemars(transform = tenants_may_set(Group::Hosts, "Name of the metric of hosts"))]

@@ -9,7 +9,7 @@ use schemars::Schema;
 use serde_json::json;
 use settings::schema_tree::Tree;
 
-use crate::form::Group;
+use crate::form::{AttributeScope, Group};
 use crate::overrides_document::OverridesDocument;
 
 /// The keywords of all marks. Published schemas leave them out.
@@ -61,7 +61,12 @@ pub(crate) fn tenants_may_set(group: Group, name: &'static str) -> impl FnMut(&m
 
 /// Marks a key whose values are names of attributes. The form suggests those that the tenant sends.
 pub(crate) fn names_attributes(field: &mut Schema) {
-    field.insert(NAMES_ATTRIBUTES.to_owned(), true.into());
+    field.insert(NAMES_ATTRIBUTES.to_owned(), json!(AttributeScope::Any));
+}
+
+/// As [`names_attributes`], for a key that reads only the attributes of resources.
+pub(crate) fn names_resource_attributes(field: &mut Schema) {
+    field.insert(NAMES_ATTRIBUTES.to_owned(), json!(AttributeScope::Resource));
 }
 
 /// Adds an example to a key that the form shows as YAML.

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use super::metric_names::{HistogramUnit, MetricNames};
 use super::remote_write::relabel::RelabelConfig;
 use crate::form::{FILTER_EXAMPLE, Group, MAPPING_EXAMPLE};
-use crate::marks::{empty_inherits, example, names_attributes, tenants_may_set};
+use crate::marks::{
+    empty_inherits, example, names_attributes, names_resource_attributes, tenants_may_set,
+};
 
 /// Settings of the span-metrics processor.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -83,7 +85,7 @@ pub struct SpanMetricsConfig {
     pub enable_target_info: bool,
     /// Resource attributes that `traces_target_info` omits. Default: none.
     #[schemars(transform = tenants_may_set(Group::Hosts, "Resource attributes to leave out"))]
-    #[schemars(transform = names_attributes)]
+    #[schemars(transform = names_resource_attributes)]
     pub target_info_excluded_dimensions: Vec<String>,
     /// Resource attributes that tell processes apart. The target info has no others, and series have
     /// `instance` only if `service.instance.id` is among them. Default: all.

@@ -11,7 +11,7 @@ use overrides::key_paths::keys;
 use overrides::user_document::comparable;
 use overrides::{ExplainedSetting, Overrides, Processor, TenantConfig, UserDocument};
 use serde_json::{Map, Value};
-use tenant_config::form::{Control, Kind, controls};
+use tenant_config::form::{AttributeScope, Control, Kind, controls};
 use ui::change_settings::own::{self, Choice, Editor, Scope, Section};
 
 use super::value_text::{self, lines};
@@ -308,13 +308,12 @@ impl SentControl {
     }
 }
 
-/// Returns the attributes that a setting reads. The explanation of one that reads only resources begins by saying so.
+/// Returns the attributes that the form suggests for a setting.
 fn suggested_scope(control: &Control) -> Option<Scope> {
-    let scope = match control.explanation.starts_with("Resource attributes") {
-        true => Scope::Resource,
-        false => Scope::Any,
-    };
-    control.names_attributes.then_some(scope)
+    control.names_attributes.map(|scope| match scope {
+        AttributeScope::Any => Scope::Any,
+        AttributeScope::Resource => Scope::Resource,
+    })
 }
 
 /// Returns the processors in whose block a setting is.
