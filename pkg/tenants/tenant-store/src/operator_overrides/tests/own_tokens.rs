@@ -255,6 +255,20 @@ fn write_keeps_the_marks_of_a_tenants_token() {
     }
 }
 
+#[test]
+fn stored_token_that_its_issuer_has_shortened_passes_on_its_full_lifetime() {
+    let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "shortened-token-record");
+    let [(_, kept)] = Vec::from_iter(format.kept().unwrap()).try_into().unwrap();
+    let record = record::parse::<Record>(&kept).unwrap();
+    let mut account = record.account.clone().unwrap();
+    assert_eq!(record.into_bytes(7), kept);
+    let rotation = AccountChange::Rotate(from_value(json!({"id": "0000000000000002"})).unwrap());
+    account
+        .change(&rotation, "new", "", &Attribution::default(), 10)
+        .unwrap();
+    assert_eq!(account.tokens[0].expires_ms, Some(9_010));
+}
+
 #[tokio::test]
 async fn limits_stop_new_tokens_but_neither_revocations_nor_the_operator() {
     let storage = tempfile::tempdir().unwrap();
