@@ -104,6 +104,8 @@ async fn preview_of_a_plan_has_its_tenants_and_the_lost_labels() -> anyhow::Resu
         .await?;
         let history = control(&url, "plans history named").await?;
         assert_eq!(history, "plan:named: no changes through the API\n");
+        let error = control(&url, "plans history nmaed").await.unwrap_err();
+        assert!(error.to_string().contains("no such plan"), "{error}");
         Ok(())
     };
     under_load(&spanmill, 3, Box::pin(steps)).await

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use api::overrides::{
-    ChangeRequest, ChangeResponse, OverridesResponse, RollbackRequest, UndoRequest, change_name,
+    ChangeRequest, ChangeResponse, HistoryResponse, OverridesResponse, RollbackRequest,
+    UndoRequest, change_name,
 };
 use api::plans::{DeletePlanRequest, PlansResponse};
 use model::TenantId;
@@ -166,6 +167,14 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<Strin
         }
         Some(Command::History(Plan { key })) => {
             let history = get(&format!("{}/history", overrides_path(key.as_str()))).await?;
+            if history.parse::<HistoryResponse>()?.entries.is_empty() {
+                let list = get(PLANS).await?.parse::<PlansResponse>()?;
+                let mut names = list.plans.iter().map(|it| &it.plan).chain(&list.former);
+                ensure!(
+                    names.any(|it| Some(it.as_str()) == key.plan_name()),
+                    "there is no such plan, and the API never had one; \"spanmillctl plans\" lists them"
+                );
+            }
             return output.format(&history, change_text::history);
         }
         Some(Command::Create { change, values }) => {
