@@ -145,6 +145,12 @@ impl LayerStack {
         self.parts(name).iter().any(Option::is_some)
     }
 
+    /// Returns whether the API has ever changed a tenant's plan, even if nothing of that is left.
+    pub(crate) fn has_plan_record(&self, tenant: Option<&TenantId>) -> bool {
+        self.plan(tenant)
+            .is_some_and(|name| self.stored_plans.contains_key(name))
+    }
+
     /// Returns the names of the plans of a kind in the store.
     pub(crate) fn stored_plans(&self, kind: StoredPlanKind) -> impl Iterator<Item = &str> {
         let plans = self.stored_plans.iter();
@@ -189,6 +195,9 @@ impl LayerStack {
 
     /// Returns whether a tenant's layers give the same settings in both stacks.
     pub(crate) fn is_unchanged(&self, before: &Self, tenant: &TenantId) -> bool {
+        if self.has_plan_record(Some(tenant)) != before.has_plan_record(Some(tenant)) {
+            return false;
+        }
         let mut before = before.named(Some(tenant));
         self.named(Some(tenant)).all(|(name, layer)| {
             let old = before.next();

@@ -209,6 +209,15 @@ impl Snapshot {
     }
 
     fn merged_document(&self, tenant: Option<&TenantId>) -> Result<OverridesDocument, Problems> {
+        let mut document = self.document_with_all_headers(tenant)?;
+        self.withhold_headers(tenant, &mut document);
+        Ok(document)
+    }
+
+    fn document_with_all_headers(
+        &self,
+        tenant: Option<&TenantId>,
+    ) -> Result<OverridesDocument, Problems> {
         let mut document = merged(&Vec::from_iter(self.layers.named(tenant)))?;
         document.plan = self.layers.plan(tenant).unwrap_or_default().to_owned();
         if self.lacks_destinations(tenant) {
@@ -231,7 +240,6 @@ impl Snapshot {
     /// As [`layer::document`].
     pub(crate) fn merge(&self, tenant: &TenantId) -> Result<Arc<TenantConfig>, Problems> {
         let mut config = TenantConfig::from(self.merged_document(Some(tenant))?);
-        self.remove_unchecked_headers(tenant, &mut config);
         // Most tenants have no destinations of their own. They share one list in memory.
         if config.remote_write == self.default.remote_write {
             config.remote_write = Arc::clone(&self.default.remote_write);

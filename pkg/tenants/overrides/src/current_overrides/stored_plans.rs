@@ -58,7 +58,9 @@ impl Overrides {
     pub fn store_has_plan(&self, plan: &str) -> bool {
         let snapshot = self.0.snapshot.load();
         let parts = snapshot.layers.of_plan(plan);
+        let stored = snapshot.layers.stored_plans.get(plan);
         parts.iter().any(|it| it.0 == LayerName::StoredPlan)
+            && stored.is_some_and(|it| it.document(plan) != serde_json::json!({}))
     }
 
     /// Returns the plan that a tenant has unless the API selects one.
@@ -98,9 +100,11 @@ impl Overrides {
         let plan = key.plan_name().unwrap_or_default();
         let of_plan = self.with_stored_document(key, after.clone());
         let of_plan = of_plan.setting_warnings(Some(key));
-        let bases = [before, after].map(|document| {
+        // The first record of a plan is itself a change: inherited headers are withheld from then on.
+        let before = Some(before).filter(|_| now.layers.stored_plans.contains_key(plan));
+        let bases = [before, Some(after)].map(|document| {
             let mut base = Snapshot::clone(&now);
-            set(&mut base, &rules, plan, Some(document));
+            set(&mut base, &rules, plan, document);
             base.forget_replaced_plans();
             base
         });

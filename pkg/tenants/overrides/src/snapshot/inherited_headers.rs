@@ -3,13 +3,17 @@
 //!
 //! Headers are inherited and a list of destinations is replaced, so a tenant's own destination would get the
 //! operator's key. [`exposures`] finds such cases. They are warnings, and the API rejects a change that adds one.
+//! Where that check can have seen another plan, the merge also withholds the headers.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use model::TenantId;
 use serde_json::{Map, Value};
 use settings::{Node, Problem, Problems, Secret};
+use telemetry::Expected;
 use tenant_config::TenantConfig;
+use tenant_config::overrides_document::OverridesDocument;
 use tenant_config::remote_write::{EndpointConfig, RemoteWriteHeaders};
 use url::{Origin, Url};
 
@@ -61,19 +65,28 @@ pub(crate) fn remove_overridden(headers: &mut RemoteWriteHeaders, layers: &[Name
     });
 }
 
-/// Returns the warnings about headers, each with the layer at which its path starts.
+/// Returns the warnings about headers, each with the layer at which its path starts. `config` has all headers, and
+/// `is_withheld` says whether servers of the API get none of the exposed ones.
 pub(crate) fn warnings<'a>(
     layers: &[NamedLayer<'a>],
     config: &'a TenantConfig,
+    is_withheld: bool,
 ) -> Vec<(NamedLayer<'a>, Problem)> {
-    let exposed = exposures(layers, config).into_iter();
-    let exposed = exposed.map(|exposure| (exposure.server.named_by, exposure.problem("receives")));
+    let exposed = exposures(layers, config).into_iter().map(|exposure| {
+        let named_by = exposure.server.named_by;
+        let problem = match is_withheld && named_by.0.is_from_operator_api() {
+            true => exposure.problem("does not get", "nor do the other destinations, because"),
+            false => exposure.problem("receives", "although"),
+        };
+        (named_by, problem)
+    });
     exposed.chain(dropped_without_reason(layers)).collect()
 }
 
 impl Snapshot {
     /// Rejects a tenant's layers if inherited headers would reach a server that only the API names, for the tenant or
-    /// for its plan. `unchanged` returns the state without the change, whose exposures may continue.
+    /// for its plan. `unchanged` returns the state without the change, whose exposures may continue as they are:
+    /// sent, or withheld.
     pub fn check_inherited_headers(
         &self,
         tenant: &TenantId,
@@ -99,33 +112,67 @@ impl Snapshot {
                 false => Err(Problem::new(DESTINATIONS.join("."), UNKNOWN_HEADERS).into()),
             };
         }
-        let old = exposures(&old_layers, unchanged.for_tenant(tenant));
+        let [old_config, config] = [&unchanged, self].map(|it| it.with_all_headers(tenant));
+        let mut old = exposures(&old_layers, &old_config);
+        if unchanged.withholds_headers(Some(tenant)) != self.withholds_headers(Some(tenant)) {
+            old.clear();
+        }
         let mut problems = Problems::new();
-        for mut exposure in exposures(&layers, self.for_tenant(tenant)) {
+        for mut exposure in exposures(&layers, &config) {
             let origin = &exposure.server.origin;
             let is_old = |header: &Header<'_>| old.iter().any(|old| old.has(origin, header));
             exposure.headers.retain(|header| !is_old(header));
             if exposure.server.named_by.0.is_from_operator_api() && !exposure.headers.is_empty() {
-                problems.push(exposure.problem("would receive"));
+                problems.push(exposure.problem("would receive", "although"));
             }
         }
         problems.or(())
     }
 
-    /// Removes the headers that would reach a server of the API only because this node lacks the tenant's plan. The
-    /// node that has checked the change had that plan.
-    pub(crate) fn remove_unchecked_headers(&self, tenant: &TenantId, config: &mut TenantConfig) {
-        if !self.lacks_selected_plan(tenant) {
+    /// Removes the inherited headers that would reach a server that only the API names, if
+    /// [`Self::withholds_headers`].
+    pub(crate) fn withhold_headers(
+        &self,
+        tenant: Option<&TenantId>,
+        document: &mut OverridesDocument,
+    ) {
+        if !self.withholds_headers(tenant) {
             return;
         }
-        let layers = Vec::from_iter(self.layers.named(Some(tenant)));
-        let mut exposed = exposures(&layers, config);
+        let layers = Vec::from_iter(self.layers.named(tenant));
+        let config = TenantConfig::from(document.clone());
+        let mut exposed = exposures(&layers, &config);
         exposed.retain(|exposure| exposure.server.named_by.0.is_from_operator_api());
         let headers = exposed.iter().flat_map(|exposure| &exposure.headers);
-        let names = BTreeSet::from_iter(headers.map(|header| header.name.to_owned()));
-        config
-            .remote_write_headers
-            .retain(|name, _| !names.contains(name));
+        let names = BTreeSet::from_iter(headers.map(|header| header.name));
+        let headers = &mut document.metrics_generator.remote_write_headers;
+        headers.retain(|name, _| !names.contains(name.as_str()));
+    }
+
+    /// Returns whether the API names destinations of a tenant, and can have checked them with another plan: this node
+    /// lacks the plan, or the plan has a record, which can change at the same moment as the tenant's.
+    ///
+    /// Other exposures come from an edit of a file or from an earlier version, and their destinations may need the key.
+    pub(crate) fn withholds_headers(&self, tenant: Option<&TenantId>) -> bool {
+        let names_destinations = |(name, layer): NamedLayer<'_>| {
+            name.is_from_operator_api() && layer.entry(DESTINATIONS).is_some()
+        };
+        (self.layers.has_plan_record(tenant)
+            || tenant.is_some_and(|it| self.lacks_selected_plan(it)))
+            && self.layers.named(tenant).any(names_destinations)
+    }
+
+    /// Returns the settings of a tenant, including the headers that are withheld.
+    pub(crate) fn with_all_headers(&self, tenant: &TenantId) -> Arc<TenantConfig> {
+        let mut layers = self.layers.of(Some(tenant));
+        let may_lack_some =
+            self.withholds_headers(Some(tenant)) && layers.any(|it| it.entry(HEADERS).is_some());
+        // Merging cannot fail, because each layer was checked when it was created.
+        let merge = || self.document_with_all_headers(Some(tenant)).ok().expected();
+        match may_lack_some.then(merge).flatten() {
+            Some(document) => Arc::new(document.into()),
+            None => Arc::clone(self.for_tenant(tenant)),
+        }
     }
 
     /// Returns whether the API has selected a plan that this node lacks, so that another one applies here.
@@ -145,7 +192,7 @@ impl Exposure<'_> {
     }
 
     /// Describes the exposure without the headers' values, and without the URL, which may be a secret.
-    fn problem(&self, verb: &str) -> Problem {
+    fn problem(&self, verb: &str, conjunction: &str) -> Problem {
         let named = self.headers.iter().map(|header| {
             let source = match header.set_by {
                 LayerName::Everyone => r#""*""#.to_owned(),
@@ -179,7 +226,7 @@ impl Exposure<'_> {
                 all(Value::Null)
             )
         };
-        let message = format!("{verb} the inherited {noun} {named}, although {advice}");
+        let message = format!("{verb} the inherited {noun} {named}, {conjunction} {advice}");
         Problem::new(&self.server.path, message)
     }
 }

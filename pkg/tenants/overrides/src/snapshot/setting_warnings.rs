@@ -108,7 +108,7 @@ impl Warnings {
                 found.extend(plan.in_layer(layer, &plan.below(layer.0)));
             }
             let config = merged(&plan.layers)?.into();
-            found.extend(plan.headers(&config));
+            found.extend(plan.headers(&config, true));
             found.extend(plan.sent_metrics(LayerName::Plan.., &config));
         }
         Ok(Self {
@@ -208,7 +208,8 @@ impl Snapshot {
         found.extend(subject.hidden_in_entry());
         found.extend(subject.below_plan());
         found.extend(subject.conflicts(self.for_tenant(tenant)));
-        found.extend(subject.headers(self.for_tenant(tenant)));
+        let is_withheld = self.withholds_headers(Some(tenant));
+        found.extend(subject.headers(&self.with_all_headers(tenant), is_withheld));
         found.extend(subject.sent_metrics(LayerName::Tenant.., self.for_tenant(tenant)));
         found.retain(|warning| !self.found_warnings.shared.contains(warning));
         if found != self.found_warnings.of_tenant(tenant) {
@@ -397,8 +398,8 @@ impl<'a> Subject<'a> {
         found
     }
 
-    fn headers(&self, config: &TenantConfig) -> Vec<SettingWarning> {
-        let found = inherited_headers::warnings(&self.layers, config).into_iter();
+    fn headers(&self, config: &TenantConfig, is_withheld: bool) -> Vec<SettingWarning> {
+        let found = inherited_headers::warnings(&self.layers, config, is_withheld).into_iter();
         found
             .map(|(layer, problem)| self.warning(layer, problem))
             .collect()

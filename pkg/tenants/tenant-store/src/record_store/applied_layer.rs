@@ -234,6 +234,8 @@ impl StoredLayer for AppliedLayer {
         let mut merged = Vec::new();
         for (tenant, record) in documents {
             let times = record.as_ref().map(AppliedRecord::times);
+            // The rule for inherited headers has to know that a plan has been changed, even if it is empty again.
+            let empty_plan = (record.is_some() && tenant.plan_name().is_some()).then(|| json!({}));
             self.change_times
                 .set(&tenant, record.as_ref().map(AppliedRecord::change_times));
             let AppliedRecord {
@@ -254,7 +256,8 @@ impl StoredLayer for AppliedLayer {
                 tenant.clone(),
                 has_settings
                     .then(|| settings.merged().into())
-                    .or(deleted_plan),
+                    .or(deleted_plan)
+                    .or(empty_plan),
             ));
             if settings.temporary.is_empty() {
                 expiring.remove(&tenant);

@@ -577,3 +577,87 @@ async fn restore_is_checked_with_the_plan_that_another_node_has_just_changed() {
     let invalid = format!("{:?}", plan.await.unwrap().response.invalid_settings);
     assert!(invalid.contains("Authorization from the plan"), "{invalid}");
 }
+
+#[tokio::test]
+async fn header_is_withheld_after_the_race_of_a_plan_with_a_tenant() {
+    let secret = || headers(json!({"Authorization": {"secret": "key"}}));
+    let dropped = || headers(json!({"Authorization": ""}));
+    let patch = |settings: Value| OperatorChange::Patch(request(&settings, None));
+    let keyed = "{metrics_generator: {remote_write_headers: {Authorization: file}}}";
+    let plain = "plans: {pro: {}}".to_owned();
+    let of_plan = format!("plans: {{pro: {keyed}}}");
+    let of_all = format!("{{plans: {{pro: {{}}}}, overrides: {{'*': {keyed}}}}}");
+    for (name, file, earlier, change) in [
+        ("a new header", &plain, Some(limit(1)), patch(secret())),
+        ("the first record", &plain, None, patch(secret())),
+        (
+            "an uncovered header",
+            &of_plan,
+            Some(dropped()),
+            rollback(Some(0)),
+        ),
+        (
+            "a header for all",
+            &of_all,
+            Some(dropped()),
+            patch(headers(Value::Null)),
+        ),
+    ] {
+        let storage = tempfile::tempdir().unwrap();
+        let process = start(storage.path(), file).await;
+        process.select("pro").await;
+        if let Some(settings) = earlier {
+            process.patch_plan(settings, None).await.unwrap();
+        }
+        let of_plan = process.checked(&key("pro"), change).await;
+        let of_tenant = process.checked(&acme(), patch(to("https://theirs"))).await;
+        for (key, loaded) in [(acme(), of_tenant), (key("pro"), of_plan)] {
+            assert!(process.api.commit(&key, loaded).await.unwrap());
+        }
+        for node in [&process, &start(storage.path(), file).await] {
+            assert_eq!(node.sent_headers(), "", "{name}");
+            let warnings = format!("{:?}", node.overrides.warnings(Some(&acme())));
+            assert!(
+                warnings.contains("does not get the inherited header Authorization"),
+                "{name}: {warnings}"
+            );
+        }
+        process.patch(limit(5), None).await.unwrap();
+        if *file == of_all {
+            let error = process.patch(json!({"plan": ""}), None).await.unwrap_err();
+            assert!(error.contains("would receive"), "{error}");
+        }
+        process.patch(secret(), None).await.unwrap();
+        assert_eq!(process.sent_headers(), "Authorization=named", "{name}");
+    }
+}
+
+#[tokio::test]
+async fn no_change_of_a_plan_takes_a_header_from_a_destination_that_gets_it() {
+    let storage = tempfile::tempdir().unwrap();
+    let before = start(storage.path(), "plans: {pro: {}}").await;
+    before.select("pro").await;
+    before.patch(to("https://theirs"), None).await.unwrap();
+    let file = "plans: {pro: {metrics_generator: {remote_write_headers: {X-Key: file}}}}";
+    let process = start(storage.path(), file).await;
+    let error = process.patch_plan(limit(1), None).await.unwrap_err();
+    assert!(
+        error.contains("X-Key") && error.contains("the tenant acme"),
+        "{error}"
+    );
+    assert_eq!(process.sent_headers(), "X-Key=file");
+}
+
+#[tokio::test]
+async fn server_of_the_default_plan_gets_no_header_that_a_file_adds_later() {
+    let storage = tempfile::tempdir().unwrap();
+    let file = |headers: &str| {
+        format!(
+            "{{plans: {{pro: {{}}}}, overrides: {{'*': {{plan: pro, metrics_generator: {{remote_write_headers: {{{headers}}}}}}}}}}}"
+        )
+    };
+    let before = start(storage.path(), &file("X-Scope-OrgID: id")).await;
+    before.patch_plan(to("https://theirs"), None).await.unwrap();
+    let process = start(storage.path(), &file("X-Scope-OrgID: id, X-Key: file")).await;
+    assert_eq!(process.sent_headers(), "X-Scope-OrgID=id");
+}
