@@ -5,7 +5,7 @@
 
 mod merge;
 pub(crate) mod named_change;
-mod recent_entries;
+pub(crate) mod recent_entries;
 pub(crate) mod timed_settings;
 
 use std::time::{Duration, UNIX_EPOCH};

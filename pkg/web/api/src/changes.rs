@@ -33,7 +33,7 @@ pub struct RecentChange {
     pub total: usize,
     /// The number of plans among them.
     pub plans: usize,
-    /// The number of tenants and plans for which it was undone: by its name, or by a rollback if it has none.
+    /// The number of tenants and plans for which it was undone: by its name, or by a rollback.
     pub undone: usize,
 }
 

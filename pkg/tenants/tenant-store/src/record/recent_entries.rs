@@ -5,6 +5,24 @@ use api::overrides::{ChangedLayer, HistoryEntry};
 use super::Record;
 use crate::attribution::Action;
 
+/// Finds the entries that rollbacks have taken back, in a pass over one layer from its newest entry on.
+#[derive(Debug, Default)]
+pub(crate) struct Rollbacks {
+    /// The version to which the last rollback in force has gone back.
+    target: Option<u64>,
+}
+
+impl Rollbacks {
+    /// Returns whether the next entry is skipped by a rollback that is in force. An unknown action is `None`.
+    pub(crate) fn skip(&mut self, version: u64, action: Option<Action>) -> bool {
+        let is_skipped = self.target.is_some_and(|target| version > target);
+        if let (Some(Action::Rollback(target)), false) = (action, is_skipped) {
+            self.target = Some(target);
+        }
+        is_skipped
+    }
+}
+
 impl Record {
     /// Returns the last entry that has a label, with its time in milliseconds. The parts of an extended change are joined.
     pub(crate) fn last_labelled(
@@ -35,13 +53,9 @@ impl Record {
     ) -> Vec<(i64, HistoryEntry, bool)> {
         let mut found = Vec::new();
         for layer in [ChangedLayer::Operator, ChangedLayer::Api] {
-            // The entries above this version were skipped by a rollback that is in force.
-            let (mut in_force, full) = (u64::MAX, found.len() + limit);
+            let (mut rollbacks, full) = (Rollbacks::default(), found.len() + limit);
             for (entry, before) in self.steps(layer).into_iter().rev() {
-                let is_skipped = entry.version > in_force;
-                if let (Action::Rollback(version), false) = (entry.action, is_skipped) {
-                    in_force = version;
-                }
+                let is_skipped = rollbacks.skip(entry.version, Some(entry.action));
                 let is_derived = matches!(entry.action, Action::Expiry(_) | Action::Found);
                 if !is_derived
                     && entry.label().is_none()

@@ -13,14 +13,16 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use settings::Problems;
 
-use super::change_times::{ChangeTimes, Label, TenantTimes};
+use super::change_times::{ChangeTimes, Label, LabelUse, TenantTimes};
 use crate::accounts::Account;
 use crate::accounts::applied_accounts::Accounts;
 use crate::accounts::watermarks::RecordTimes;
+use crate::attribution::Action;
 use crate::dependencies::StoredLayersDependencies;
 use crate::follower::StoredLayer;
 use crate::follower::local_copy::LostChanges;
 use crate::record::named_change::label_of;
+use crate::record::recent_entries::Rollbacks;
 use crate::record::timed_settings::TimedSettings;
 use crate::record::{FORMAT_WITH_ACCOUNT, parse};
 
@@ -79,9 +81,31 @@ struct EntryTime {
     /// Any value, because a later version can have more actions. Copies leave it out.
     #[serde(skip_serializing)]
     action: Value,
+    /// Copies leave it out.
+    #[serde(skip_serializing)]
+    version: u64,
+    /// Whether a rollback has taken this named change or undo back. Only copies store it, as they lack the actions.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_rolled_back: bool,
 }
 
 impl EntryTime {
+    /// Sets `is_rolled_back` in a history.
+    fn mark_rolled_back(history: &mut [Self]) {
+        let mut rollbacks = Rollbacks::default();
+        let newest_first = history.iter_mut().rev();
+        for entry in newest_first.filter(|it| it.layer == ChangedLayer::Operator) {
+            let action = Action::deserialize(&entry.action).ok();
+            let is_skipped = rollbacks.skip(entry.version, action);
+            entry.is_rolled_back |= is_skipped && label_of(&entry.id).is_some();
+        }
+    }
+
+    /// Returns whether both are the same entry. A later rollback does not make it another one.
+    fn is_same(&self, other: &Self) -> bool {
+        (&self.id, self.time_ms, self.layer) == (&other.id, other.time_ms, other.layer)
+    }
+
     /// Returns the time of a change by an operator. Expiries have no id, and need not be stored.
     fn changed_ms(&self) -> Option<i64> {
         (self.layer == ChangedLayer::Operator && !self.id.is_empty()).then_some(self.time_ms)
@@ -104,7 +128,13 @@ impl AppliedRecord {
     }
 
     fn change_times(&self) -> TenantTimes {
-        let label = |it: &EntryTime| Some((Label::new(label_of(&it.id)?), it.time_ms));
+        let label = |it: &EntryTime| {
+            Some(LabelUse {
+                label: Label::new(label_of(&it.id)?),
+                time_ms: it.time_ms,
+                is_rolled_back: it.is_rolled_back,
+            })
+        };
         let labels = self.history.iter().rev().filter_map(label);
         TenantTimes {
             unnamed_ms: self.history.iter().filter_map(EntryTime::unnamed_ms).max(),
@@ -162,12 +192,15 @@ impl StoredLayer for AppliedLayer {
     type Document = AppliedRecord;
 
     fn parse(bytes: &[u8]) -> Result<Option<AppliedRecord>, Problems> {
-        parse(bytes).map(AppliedRecord::unless_empty)
+        let mut record: AppliedRecord = parse(bytes)?;
+        EntryTime::mark_rolled_back(&mut record.history);
+        Ok(record.unless_empty())
     }
 
     fn abridge(bytes: &[u8]) -> String {
         let abridged = serde_json::from_slice(bytes).and_then(|mut record: AbridgedRecord| {
             let history = &mut record.history;
+            EntryTime::mark_rolled_back(history);
             let last = |time: fn(&EntryTime) -> Option<i64>| {
                 let with_time = history.iter().filter(|it| time(it).is_some());
                 with_time.max_by_key(|it| time(it)).cloned()
@@ -201,7 +234,9 @@ impl StoredLayer for AppliedLayer {
             record.map(|it| it.history).unwrap_or_default()
         });
         let covers = |one: &[EntryTime], other: &[EntryTime]| {
-            other.last().is_some_and(|it| one.contains(it))
+            other
+                .last()
+                .is_some_and(|last| one.iter().any(|it| it.is_same(last)))
         };
         covers(&left, &right).cmp(&covers(&right, &left))
     }

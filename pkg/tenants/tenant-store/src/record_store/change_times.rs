@@ -39,7 +39,24 @@ pub(super) struct TenantTimes {
     /// The time of the last change without a name, in either layer.
     pub(super) unnamed_ms: Option<i64>,
     /// Newest first.
-    pub(super) labels: Box<[(Label, i64)]>,
+    pub(super) labels: Box<[LabelUse]>,
+}
+
+/// An entry with a label in the history of a tenant.
+#[derive(Debug)]
+pub(super) struct LabelUse {
+    pub(super) label: Label,
+    pub(super) time_ms: i64,
+    pub(super) is_rolled_back: bool,
+}
+
+impl TenantTimes {
+    /// Returns whether a named change is taken back: by its undo, or by rollbacks of all its parts.
+    fn is_undone(&self, change: Label) -> bool {
+        let mut in_force = self.labels.iter().filter(|it| !it.is_rolled_back);
+        let last = in_force.find(|it| it.label.name_hash == change.name_hash);
+        last.is_none_or(|it| it.label.is_undo)
+    }
 }
 
 impl Label {
@@ -76,16 +93,15 @@ impl ChangeTimes {
             if let Some(time_ms) = times.unnamed_ms.filter(|_| !is_only_named) {
                 keep_newest(&mut unnamed, limit, time_ms, tenant);
             }
-            for (index, (label, time_ms)) in times.labels.iter().enumerate() {
-                let later = times.labels.iter().take(index).map(|it| it.0);
-                let mut later = later.filter(|it| it.name_hash == label.name_hash);
+            for (index, LabelUse { label, time_ms, .. }) in times.labels.iter().enumerate() {
+                let mut later = times.labels.iter().take(index);
                 if let Some(candidate) = named.get_mut(label)
-                    && !later.clone().any(|it| it == *label)
+                    && !later.any(|it| it.label == *label)
                 {
                     candidate.label = Some(*label);
                     candidate.total += 1;
                     candidate.plans += usize::from(tenant.plan_name().is_some());
-                    candidate.undone += usize::from(later.any(|it| it.is_undo));
+                    candidate.undone += usize::from(!label.is_undo && times.is_undone(*label));
                     keep_newest(&mut candidate.tenants, LISTED_TENANTS, *time_ms, tenant);
                 }
             }
@@ -107,7 +123,7 @@ impl ChangeTimes {
     /// Returns the `limit` labels that were used last. Changes wait for its lock, so it collects no others.
     fn newest_labels(&self, limit: usize) -> Vec<Label> {
         let (mut newest, mut times) = (BTreeSet::new(), HashMap::new());
-        for (label, time_ms) in self.0.read().values().flat_map(|it| &it.labels) {
+        for LabelUse { label, time_ms, .. } in self.0.read().values().flat_map(|it| &it.labels) {
             let entry = (Reverse(*time_ms), *label);
             let is_too_old = newest.len() == limit && newest.last().is_none_or(|it| *it < entry);
             if is_too_old || times.get(label).is_some_and(|it| it >= time_ms) {
@@ -146,6 +162,14 @@ mod tests {
     use super::*;
     use crate::record::named_change::CHANGE;
 
+    fn in_force((label, time_ms): (Label, i64)) -> LabelUse {
+        LabelUse {
+            label,
+            time_ms,
+            is_rolled_back: false,
+        }
+    }
+
     #[test]
     fn many_names_give_the_newest_with_all_their_tenants() {
         let times = ChangeTimes::default();
@@ -153,7 +177,7 @@ mod tests {
             let label = Label::new((CHANGE, &format!("ticket-{}", index % 1_000)));
             let of_tenant = TenantTimes {
                 unnamed_ms: None,
-                labels: [(label, index)].into(),
+                labels: [(label, index)].map(in_force).into(),
             };
             let tenant = TenantId::parse(&format!("t{index}")).unwrap();
             times.set(&tenant, Some(of_tenant));
@@ -175,7 +199,7 @@ mod tests {
             let labels = undone.into_iter().chain([(change, 100_000 + index)]);
             let of_tenant = TenantTimes {
                 unnamed_ms: Some(index),
-                labels: labels.collect(),
+                labels: labels.map(in_force).collect(),
             };
             times.set(
                 &TenantId::parse(&format!("t{index}")).unwrap(),

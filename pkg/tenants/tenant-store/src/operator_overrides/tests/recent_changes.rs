@@ -121,3 +121,45 @@ async fn list_reads_only_the_records_of_its_entries() {
         "{both:?}"
     );
 }
+
+#[tokio::test]
+async fn rollback_marks_a_named_change_as_undone_also_in_the_copy() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    let back_to =
+        |version: u64| OperatorChange::Rollback(from_value(json!({"version": version})).unwrap());
+    process.change_next("acme", limit(1, Some("low"))).await;
+    for (name, change, is_undone) in [
+        ("a second part", limit(2, Some("low")), false),
+        ("a rollback of one part", back_to(1), false),
+        ("a rollback of both", back_to(0), true),
+        ("a later change", limit(3, None), true),
+        ("a return to the change", back_to(2), false),
+        ("its undo", undo("low"), true),
+        ("a rollback of the undo", back_to(6), false),
+        ("a return to a rollback", back_to(4), true),
+    ] {
+        process.change_next("acme", change).await;
+        process.api.follower().save();
+        let restarted = Process::start(storage.path(), 1).await.unwrap();
+        for node in [&process, &restarted] {
+            let mut lines = node.recent(9, true).await;
+            lines.retain(|it| it.ends_with("undone"));
+            let want = is_undone.then_some("change low acme [[null,2]] undone");
+            assert_eq!(lines, Vec::from_iter(want), "{name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn stored_copy_keeps_its_mark_of_a_rollback() {
+    let format = fixtures::Format::new(env!("CARGO_MANIFEST_DIR"), "copy-with-rollback");
+    for (_, kept) in format.kept().unwrap() {
+        let storage = tempfile::tempdir().unwrap();
+        fs::write(storage.path().join("overrides"), "not a directory").unwrap();
+        fs::write(storage.path().join(applied_layer::COPY_FILE), kept).unwrap();
+        let process = Process::start(storage.path(), 0).await.unwrap();
+        let named = process.api.follower().layer.change_times.newest(9, true);
+        assert_eq!(Vec::from_iter(named.iter().map(|it| it.undone)), [1]);
+    }
+}
