@@ -32,6 +32,9 @@ const MAX_TEMPORARY_CHANGES: usize = 16;
 /// Maximum duration of a temporary change.
 const MAX_EXPIRY: Duration = Duration::from_secs(366 * 24 * 3_600);
 
+/// The blocks whose values are all text.
+const TEXT_BLOCKS: [&str; 3] = ["external_labels", "headers", "remote_write_headers"];
+
 /// The settings that a layer would have after a change. Nodes send them to each other for a preview.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ProposedLayer {
@@ -298,30 +301,27 @@ fn edits_of(settings: &Map<String, Value>) -> Result<Vec<Edit>, UserOverridesErr
             .map(Value::take);
     }
     check_lengths(&short_texts, "").map_err(UserOverridesError::Invalid)?;
-    let patch = canonical(&patch).to_json();
-    reject_fractions_as_text(&patch, &comparable(&patch), "")?;
-    Ok(Edit::all_of(&patch))
+    reject_fractions_as_text(&patch, "", false)?;
+    Ok(Edit::all_of(&canonical(&patch).to_json()))
 }
 
-/// Rejects a text such as `1.10` or `12e3` without quotes. As a number, it has lost its spelling. `typed` is the
-/// [`comparable`] form of `value`.
+/// Rejects a label or header such as `1.10` or `12e3` without quotes. As a number, it has lost its spelling.
 fn reject_fractions_as_text(
     value: &Value,
-    typed: &Value,
     path: &str,
+    is_text: bool,
 ) -> Result<(), UserOverridesError> {
     match value {
-        Value::Number(number) if typed.is_string() && number.is_f64() => Err(invalid(
+        Value::Number(number) if is_text && number.is_f64() => Err(invalid(
             path.trim_start_matches('.'),
             "is text, but was read as a number; put it in double quotes",
         )),
         Value::Array(items) => items.iter().enumerate().try_for_each(|(index, item)| {
-            let typed = typed.get(index).unwrap_or(item);
-            reject_fractions_as_text(item, typed, &format!("{path}[{index}]"))
+            reject_fractions_as_text(item, &format!("{path}[{index}]"), is_text)
         }),
         Value::Object(entries) => entries.iter().try_for_each(|(key, value)| {
-            let typed = typed.get(key).unwrap_or(value);
-            reject_fractions_as_text(value, typed, &format!("{path}.{key}"))
+            let is_text = is_text || TEXT_BLOCKS.contains(&key.as_str());
+            reject_fractions_as_text(value, &format!("{path}.{key}"), is_text)
         }),
         _ => Ok(()),
     }

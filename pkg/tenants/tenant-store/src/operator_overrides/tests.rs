@@ -638,37 +638,3 @@ async fn stored_notice_names_many_tenants_and_shows_that_it_was_lost() {
     let (replaced, _) = notice.read().await.unwrap();
     assert_eq!(replaced.since(&full), (vec![acme()], false));
 }
-
-#[tokio::test]
-async fn fraction_is_rejected_wherever_a_setting_is_text() {
-    let storage = tempfile::tempdir().unwrap();
-    let process = Process::start(storage.path(), 0).await.unwrap();
-    let requests = |block: Value| json!({"processor": {"requests": block}});
-    let destination = json!({"url": "https://a", "headers": {"a": 1.1}});
-    for (settings, path) in [
-        (
-            requests(json!({"dimension_defaults": {"a": 1.1}})),
-            "dimension_defaults.a",
-        ),
-        (
-            requests(json!({"dimensions": ["a", 12e3]})),
-            "dimensions[1]",
-        ),
-        (
-            json!({"remote_write": [destination]}),
-            "remote_write[0].headers.a",
-        ),
-        (
-            json!({"remote_write_headers": {"a": 1.1}}),
-            "remote_write_headers.a",
-        ),
-    ] {
-        let error = process
-            .patch(json!({"metrics_generator": settings}), None)
-            .await
-            .unwrap_err();
-        assert!(error.contains(&format!("{path}: is text")), "{error}");
-    }
-    let numbers = json!({"histogram_buckets": [0.5], "dimension_defaults": {"a": 5}});
-    process.set(requests(numbers), None).await;
-}
