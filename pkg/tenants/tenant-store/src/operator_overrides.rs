@@ -222,7 +222,7 @@ impl OperatorOverrides {
                 response,
                 is_needed,
             } = self.propose(tenant, &loaded, change, if_match)?;
-            if !is_needed && !change.is_forced(if_match) {
+            if !is_needed {
                 return Ok(response);
             }
             let entry = Entry {
@@ -347,6 +347,7 @@ impl OperatorOverrides {
         if !holds {
             return Err(UserOverridesError::VersionMismatch);
         }
+        proposal.is_needed |= change.is_forced(if_match);
         if tenant.plan_name().is_some() {
             self.complete_plan_proposal(tenant, &loaded.record, change, &mut proposal)?;
         } else {

@@ -50,7 +50,7 @@ pub struct ProposedLayer {
 pub(super) struct Proposal {
     pub(super) entry: Entry,
     pub(super) response: ChangeResponse,
-    /// Whether the entry changes the settings, or has a label that the history lacks.
+    /// Whether the entry changes the settings, has a label that the history lacks, or is forced.
     pub(super) is_needed: bool,
 }
 
@@ -197,7 +197,10 @@ impl Proposal {
                 let expires_ms = expiry(request, now_ms)?;
                 if let Some(earlier) = earlier {
                     check_repetition(earlier, edits, expires_ms)?;
-                    return Ok(Self::unchanged(tenant, record, Vec::new()));
+                    // A rollout or a pipeline that runs again must not overrule a rollback.
+                    let warning = "A rollback has taken this change back, so nothing is stored. To apply it again, give it another name.";
+                    let warning = record.is_rolled_back(earlier).then(|| warning.to_owned());
+                    return Ok(Self::unchanged(tenant, record, Vec::from_iter(warning)));
                 }
                 lists.reject_temporary()?;
                 list_edits = Some(lists);

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use api::overrides::ChangedLayer;
 
+use super::recent_entries::Rollbacks;
 use super::timed_settings::TimedSettings;
 use super::{Entry, Record};
 use crate::attribution::Action;
@@ -35,6 +36,14 @@ impl Record {
         self.entries(ChangedLayer::Operator)
             .rfind(|entry| entry.label().is_some_and(|(_, own)| own == name))
             .filter(|entry| !entry.is_undo() && !entry.is_baseline)
+    }
+
+    /// Returns whether a rollback that is in force has taken an operator's change back.
+    pub(crate) fn is_rolled_back(&self, change: &Entry) -> bool {
+        let mut rollbacks = Rollbacks::default();
+        let mut newest_first = self.entries(ChangedLayer::Operator).rev();
+        newest_first
+            .any(|it| rollbacks.skip(it.version, Some(it.action)) && it.version == change.version)
     }
 
     /// Returns whether old changes by operators have been dropped.

@@ -645,6 +645,12 @@ async fn no_change_of_a_plan_takes_a_header_from_a_destination_that_gets_it() {
         error.contains("X-Key") && error.contains("the tenant acme"),
         "{error}"
     );
+    let (pro, empty) = (
+        key("pro"),
+        OperatorChange::Replace(request(&json!({}), None)),
+    );
+    let forced = (process.api).change(&pro, &empty, Some(&IfMatch::Any), Attribution::default());
+    assert!(forced.await.unwrap_err().to_string().contains("X-Key"));
     assert_eq!(process.sent_headers(), "X-Key=file");
 }
 
@@ -660,4 +666,20 @@ async fn server_of_the_default_plan_gets_no_header_that_a_file_adds_later() {
     before.patch_plan(to("https://theirs"), None).await.unwrap();
     let process = start(storage.path(), &file("X-Scope-OrgID: id, X-Key: file")).await;
     assert_eq!(process.sent_headers(), "X-Scope-OrgID=id");
+}
+
+#[tokio::test]
+async fn repeated_change_warns_if_a_rollback_has_taken_it_back() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = start(storage.path(), NO_PLANS).await;
+    let lower = || process.change(OperatorChange::Patch(named(&limit(1), "low")));
+    lower().await.unwrap();
+    for (version, warnings) in [(0, 1), (1, 0)] {
+        process.roll_back(Some(version)).await.unwrap();
+        let repeated = lower().await.unwrap();
+        assert_eq!(
+            (repeated.stored, repeated.warnings.len()),
+            (false, warnings)
+        );
+    }
 }
