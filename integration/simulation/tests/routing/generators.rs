@@ -424,6 +424,13 @@ impl Node {
         world.log(format!("{name} has stopped"));
     }
 
+    /// Returns the number of spans in the series of the running process.
+    pub(crate) fn spans(&self) -> u64 {
+        let process = self.0.process.lock();
+        let series = self.scrape(&process.as_ref().unwrap().generator);
+        series.spans.values().sum()
+    }
+
     /// Collects the series for the last time, at the end of the simulation.
     pub(crate) fn finish(&self) {
         let Some(process) = self.0.process.lock().take() else {

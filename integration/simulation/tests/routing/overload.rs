@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::clients::{self, SPANS};
 use crate::cluster::{Cluster, in_virtual_time};
 use crate::distributors::ClientResponse;
-use crate::generators::Counts;
+use crate::generators::{Counts, Node};
 use crate::world::{Bug, TENANT, Tasks, World};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -146,14 +146,14 @@ async fn spike(load: &Load) {
         }
     };
     tokio::join!(biased; load.send(SPIKE / 2, 5 * capacity), growth);
-    let before = load.totals.lock().accepted;
+    // Accepted requests would lag: one generator can count its share of a request long before the other does.
+    let spans = || generators.iter().map(Node::spans).sum::<u64>();
+    let before = spans();
     load.send(SPIKE, 5 * capacity).await;
-    let (accepted, possible) = (
-        load.totals.lock().accepted - before,
-        capacity * SPIKE.as_secs(),
-    );
-    let result = format!("{accepted} of {possible} possible requests were accepted");
-    match 10 * accepted >= 8 * possible {
+    let possible = SPEED * generators.len() as u64 * SPIKE.as_secs() / SPAN_BYTES;
+    let counted = spans() - before;
+    let result = format!("{counted} of {possible} possible spans were counted");
+    match 10 * counted >= 8 * possible {
         true => cluster.world.log(result),
         false => cluster.world.violation(result),
     }
