@@ -108,7 +108,7 @@ impl Installation {
         let (deleted, customers, (), ()) = try_join!(
             try_join_all(trials),
             rotate_and_deploy,
-            next.ready(),
+            supervise_start(&mut next),
             end_previous
         )?;
         self.replaced_pod = self.pod.replace(next);
@@ -218,4 +218,18 @@ async fn wait_for_gossip(node: &Node) -> anyhow::Result<()> {
         Ok(())
     })
     .await
+}
+
+/// Starts a pod again, as Kubernetes would, if it ends because the store is too slow. The trials of both clusters can keep
+/// the S3 server from answering a listing in time.
+async fn supervise_start(pod: &mut Node) -> anyhow::Result<()> {
+    for _ in 0..3 {
+        match pod.ready().await {
+            Err(error) if error.to_string().contains("responds: no response in time") => {
+                pod.begin()?;
+            }
+            result => return result,
+        }
+    }
+    pod.ready().await
 }
