@@ -320,22 +320,32 @@ mod tests {
         assert_eq!(in_cluster, 2_800_000);
     }
 
-    /// Returns the rejected share of a tenant's requests in each second, by its series and the percentage in use.
-    fn rejected_over_time(seconds: impl Iterator<Item = (u64, u64)>) -> Vec<f64> {
+    /// Returns the rejected share of a tenant's requests in each second, by its series and the percentage in use. The
+    /// tenant has further series and waiting spans, `fleeting`, in proportion to its accepted requests.
+    fn rejected_over_time(
+        seconds: impl Iterator<Item = (u64, u64)>,
+        fleeting: (u64, u64),
+    ) -> Vec<f64> {
         let (thresholds, mut sizes) = (MemoryThresholds::of(160 << 20), TenantSizes::default());
         let (tenant, mut now, second) =
             (TenantId::single(), Instant::now(), Duration::from_secs(1));
-        let rates = seconds.map(|(usage, percent)| {
+        // They follow the requests with a delay.
+        let mut recent = [0.0; 3];
+        let rates = seconds.map(|(series, percent)| {
             now += second;
-            let has_series = usage > 0;
-            sizes.update(
-                vec![(tenant.clone(), TenantSize { usage, has_series })],
-                now,
-            );
+            let accepted = |count: u64| (count as f64 * (1.0 - recent[0])) as u64;
+            let size = TenantSize {
+                series: series + accepted(fleeting.0),
+                waiting_spans: accepted(fleeting.1),
+                has_series: series > 0,
+            };
+            sizes.update(vec![(tenant.clone(), size)], now);
             let room = thresholds.for_collection(&sizes.usage, true);
             let rates = thresholds.rejections(thresholds.limit / 100 * percent, room, &sizes);
             sizes.note_rejections(&rates, second);
-            rates.first().map_or(0.0, |(_, rate)| *rate)
+            let rate = rates.first().map_or(0.0, |(_, rate)| *rate);
+            recent = [recent[1], recent[2], rate];
+            rate
         });
         rates.collect()
     }
@@ -364,11 +374,29 @@ mod tests {
             ("memory itself is short", 760_000, |_| (760_000, 86), 1.0),
         ];
         for (name, first, later, expected) in cases {
-            let rates = rejected_over_time([(first, 50)].into_iter().chain((0..60).map(later)));
-            assert_eq!(rates[40..], [expected; 21], "{name}");
+            for fleeting in [(0, 0), (0, 20_000), (20_000, 0)] {
+                let seconds = [(first, 50)].into_iter().chain((0..60).map(later));
+                let rates = rejected_over_time(seconds, fleeting);
+                assert_eq!(rates[40..], [expected; 21], "{name}, {fleeting:?}");
+            }
         }
-        let growing = rejected_over_time([(700_000, 50), (760_000, 63)].into_iter());
+        let growing = rejected_over_time([(700_000, 50), (760_000, 63)].into_iter(), (0, 0));
         assert!((0.3..0.5).contains(&growing[1]), "{growing:?}");
+    }
+
+    #[test]
+    fn waiting_spans_take_memory_but_are_no_growth() {
+        let (mut sizes, tenant) = (TenantSizes::default(), TenantId::single());
+        for waiting_spans in [0, 20_000] {
+            let size = TenantSize {
+                series: 760_000,
+                waiting_spans,
+                has_series: true,
+            };
+            sizes.update(vec![(tenant.clone(), size)], Instant::now());
+        }
+        assert!(!sizes.is_growing(&tenant));
+        assert_eq!(sizes.usage, [(tenant, 780_000)]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ const GROWTH_TIME: Duration = Duration::from_secs(10);
 /// chance, because a flood would add series with each.
 const RETRY_TIME: Duration = Duration::from_secs(30);
 
-/// The part of its size that a tenant must add to grow, as a divisor.
+/// The part of its series that a tenant must add to grow, as a divisor.
 const GROWTH_DIVISOR: u64 = 64;
 
 /// The last measurement of all tenants.
@@ -30,7 +30,10 @@ pub(super) struct TenantSizes {
 /// The size of a tenant.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TenantSize {
-    pub(super) usage: u64,
+    /// Its series, also those that this process counts for its home.
+    pub(super) series: u64,
+    /// Its waiting spans. They are no growth, because they come and go with its accepted requests.
+    pub(super) waiting_spans: u64,
     /// Whether this process has its series, rather than only counts for its home.
     pub(super) has_series: bool,
 }
@@ -43,6 +46,8 @@ struct Growth {
     left: Duration,
     /// How long all its requests were rejected since it last stopped growing by itself.
     rejected: Duration,
+    /// The last measurement after which some of its requests were rejected.
+    rejected_at: Option<Instant>,
 }
 
 impl TenantSizes {
@@ -53,7 +58,8 @@ impl TenantSizes {
         let sizes = loads.into_iter().map(|(tenant, load)| {
             let as_helper = homes.as_ref().map_or(0, |it| it.helper_series(&tenant));
             let size = TenantSize {
-                usage: load.active_series + as_helper + load.waiting_spans,
+                series: load.active_series + as_helper,
+                waiting_spans: load.waiting_spans,
                 has_series: load.active_series > 0,
             };
             (tenant, size)
@@ -73,17 +79,22 @@ impl TenantSizes {
                 base: size,
                 left: Duration::ZERO,
                 rejected: Duration::ZERO,
+                rejected_at: None,
             });
-            if size.usage > growth.base.usage + growth.base.usage / GROWTH_DIVISOR {
+            if size.series > growth.base.series + growth.base.series / GROWTH_DIVISOR {
                 (growth.base, growth.left) = (size, GROWTH_TIME);
             }
-            growth.base.usage = growth.base.usage.min(size.usage);
+            // Series that expire during a rejection return after it, which is no growth.
+            if growth.rejected_at.is_none_or(|at| now >= at + GROWTH_TIME) {
+                growth.base.series = growth.base.series.min(size.series);
+            }
             if !growth.left.is_zero() && growth.left <= elapsed {
                 growth.rejected = Duration::ZERO;
             }
             // The growth may be as old as the previous measurement.
             growth.left = growth.left.saturating_sub(elapsed);
-            self.usage.push((tenant.clone(), size.usage));
+            self.usage
+                .push((tenant.clone(), size.series + size.waiting_spans));
             self.growth.insert(tenant, growth);
         }
     }
@@ -95,8 +106,12 @@ impl TenantSizes {
 
     /// Notes the rejection rates of a time. A tenant that cannot send has not shown that it has stopped growing.
     pub(super) fn note_rejections(&mut self, rates: &[(TenantId, f64)], time: Duration) {
-        for (tenant, _) in rates.iter().filter(|(_, rate)| *rate >= 1.0) {
-            if let Some(growth) = self.growth.get_mut(tenant).filter(|it| !it.left.is_zero()) {
+        for (tenant, rate) in rates {
+            let Some(growth) = self.growth.get_mut(tenant) else {
+                continue;
+            };
+            growth.rejected_at = self.measured_at;
+            if *rate >= 1.0 && !growth.left.is_zero() {
                 let is_first = growth.rejected < RETRY_TIME;
                 growth.rejected += time;
                 growth.left = match is_first && growth.rejected >= RETRY_TIME {
