@@ -20,6 +20,9 @@ const START_MS: i64 = 10_000_000;
 const STEP_MS: i64 = 200;
 const INTERVAL_MS: i64 = 5_000;
 
+/// The age from which readers skip records.
+const MAX_BACKLOG_MS: i64 = 3_000_000;
+
 /// The time after which a call to a broker fails.
 const TIMEOUT_MS: i64 = 5_000;
 
@@ -30,6 +33,8 @@ pub(super) struct Cluster {
     pub(super) is_running: bool,
     /// The limit for the queues of each reader.
     pub(super) queue_bytes: usize,
+    /// The most batches that the home of the tenant 0 takes from one push.
+    pub(super) batches_per_push: usize,
     homes: [Home; TENANTS],
     reports: Reports,
     gossip: Vec<Peer>,
@@ -83,6 +88,7 @@ impl Cluster {
             readers: (0..READERS).map(Process::new).collect(),
             is_running: true,
             queue_bytes: 1 << 20,
+            batches_per_push: usize::MAX,
             homes: Default::default(),
             reports: Reports::default(),
             gossip: Vec::new(),
@@ -90,10 +96,15 @@ impl Cluster {
         }
     }
 
+    /// Replaces all readers. The generator keeps their reports.
+    pub(super) fn restart_readers(&mut self) {
+        self.readers = (0..READERS).map(Process::new).collect();
+    }
+
     /// Ends all processes. They start again with `is_running`.
     pub(super) fn crash(&mut self) {
         (self.is_running, self.reports) = (false, Reports::default());
-        self.readers = (0..READERS).map(Process::new).collect();
+        self.restart_readers();
         for home in &mut self.homes {
             let (positions, count, time_ms) = &home.saved;
             home.positions = Positions::import(positions);
@@ -247,6 +258,9 @@ impl Cluster {
         for mut push in request.pushes {
             push.origin
                 .take_if(|_| self.bug == Some(Bug::IgnoresOrigins));
+            if push.tenant == "0" {
+                push.batches.truncate(self.batches_per_push);
+            }
             let home = &mut self.homes[push.tenant.parse::<usize>().unwrap()];
             let until_ms = home.clock.until_ms(self.now_ms);
             let answer =
@@ -273,7 +287,7 @@ impl Cluster {
 impl Process {
     fn new(number: usize) -> Self {
         let id: Arc<str> = format!("reader-{number}").into();
-        let mut reader = Reader::new(&id, Duration::from_secs(3_000), 0);
+        let mut reader = Reader::new(&id, Duration::from_millis(MAX_BACKLOG_MS as u64), 0);
         reader.set_all_streams(PARTITIONS as u32);
         Self {
             cut_from: 0..0,
@@ -410,6 +424,7 @@ impl Partition {
                     reader.reached_end(stream, cursor, *next, now.unix_ms);
                     break;
                 };
+                let is_too_old = entry.timestamp_ms < now.unix_ms - MAX_BACKLOG_MS;
                 let record = Record {
                     stream,
                     cursor,
@@ -417,10 +432,13 @@ impl Partition {
                         epoch: 0,
                         offset: *next,
                     },
-                    timestamp_ms: entry.timestamp_ms,
+                    timestamp_ms: if is_too_old { 0 } else { entry.timestamp_ms },
                 };
                 let tenant = TenantId::parse(&kafka.truth[entry.id].0.to_string()).unwrap();
-                if reader.read(&record, Some(&tenant), now) && reader.wants(&record, &tenant) {
+                if reader.read(&record, Some(&tenant), now)
+                    && !is_too_old
+                    && reader.wants(&record, &tenant)
+                {
                     reader.add(&record, &tenant, &entry.id.to_le_bytes(), 1);
                 }
                 *next += 1;

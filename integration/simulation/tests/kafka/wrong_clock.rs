@@ -99,6 +99,47 @@ fn forall_wrong_clocks_other_tenants_have_all_their_samples_and_right_ones() {
     assert_eq!(failed.collect::<Vec<_>>(), []);
 }
 
+/// Stops the readers for some minutes. The home of the tenant 0 then counts at about four times real time.
+fn catch_up_slowly(mut cluster: Cluster, minutes: i64) -> Result<(), String> {
+    cluster.kafka.keep_one_producer();
+    cluster.queue_bytes = 100_000;
+    cluster.run(70);
+    cluster.restart_readers();
+    cluster.is_running = false;
+    cluster.run(minutes * 60);
+    (cluster.is_running, cluster.batches_per_push) = (true, 2);
+    cluster.run(1);
+    // A new reader's first cursor exceeds its later share. It would stand, and take the tenant 0 for a flood.
+    cluster.queue_bytes *= 3;
+    cluster.run(minutes * 40);
+    cluster.kafka.is_sending = false;
+    cluster.run(15);
+    cluster.check_counts()?;
+    (1..TENANTS).try_for_each(|it| cluster.check_samples(it, None, (minutes + 4) * 60_000))
+}
+
+#[test]
+fn records_do_not_expire_while_they_wait_for_a_tenant_that_is_alone_in_its_partition() {
+    let mut cluster = Cluster::new(0, None);
+    cluster.kafka.partitions = [0..1, 1..2, 1..2];
+    cluster.kafka.pauses_ms = [Some(400), Some(2_000), Some(4_000)];
+    assert_eq!(catch_up_slowly(cluster, 45), Ok(()));
+}
+
+#[test]
+fn long_backlog_of_a_slow_clock_gives_others_no_spike() {
+    let mut cluster = Cluster::new(0, None);
+    cluster.kafka.partitions = [0..1, 0..1, 1..2];
+    cluster.kafka.pauses_ms = [Some(400), Some(20_000), Some(20_000)];
+    cluster.kafka.wrong_clock = Some(WrongClock {
+        since_ms: cluster.now_ms + 30_000,
+        offset_ms: -30 * 60_000,
+        drift: 0.0,
+        share: 1.0,
+    });
+    assert_eq!(catch_up_slowly(cluster, 10), Ok(()));
+}
+
 #[test]
 fn fast_clock_shifts_others_if_one_tenant_is_trusted() {
     let shows_it =

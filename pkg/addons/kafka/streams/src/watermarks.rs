@@ -21,6 +21,9 @@ const OUTAGE_MS: i64 = 5_000;
 /// The age up to which a report shows that its streams exist, in milliseconds.
 const FRESH_MS: i64 = 2_000;
 
+/// The part of `max_backlog` that is left to count records which have waited for a second tenant, as a divisor.
+const RESERVE_DIVISOR: i64 = 10;
+
 /// The last report on each stream. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug)]
 pub struct Reports {
@@ -47,6 +50,8 @@ pub struct Watermarks<'a> {
     delayed: HashMap<&'a str, i64>,
     /// The first tenant that delays the others most, and the one that delays this tenant most.
     first_tenants: [Option<&'a FirstTenant>; 2],
+    /// The time up to which records cannot wait for a second tenant, because readers will soon skip them.
+    urgent_ms: i64,
     /// The streams for which no tenant waits.
     pub lagging: Vec<StreamId>,
     /// The time at which reading has begun, as far as this generator knows.
@@ -74,8 +79,14 @@ struct Reported {
     report: Arc<Vec<StreamTime>>,
     index: usize,
     time_ms: i64,
-    /// The highest time so far. The last one is lower while a new reader repeats the records after the commit.
+    /// The highest time so far. The last one is lower while a new reader repeats the records after the commit, or
+    /// reads those of a slow clock.
     highest_ms: i64,
+    /// The highest of those lower times; 0 if there is none.
+    lower_ms: i64,
+    /// The time that is compared with the floor. It rises with both, so a stream that goes back is not taken for stuck,
+    /// unless it repeats the same records again.
+    progress_ms: i64,
     heard_ms: i64,
 }
 
@@ -104,8 +115,7 @@ impl Reports {
         let streams = Arc::new(report.streams);
         for (index, stream) in streams.iter().enumerate() {
             let known = self.streams.entry(stream.stream).or_default();
-            has_advanced |= stream.time_ms.min(now_ms) > known.highest_ms;
-            known.highest_ms = known.highest_ms.max(stream.time_ms).min(now_ms);
+            has_advanced |= known.advance(stream.time_ms.min(now_ms), now_ms);
             (known.report, known.index) = (Arc::clone(&streams), index);
             (known.time_ms, known.heard_ms) = (stream.time_ms, now_ms);
         }
@@ -137,7 +147,8 @@ impl Reports {
         let lagging = self
             .streams
             .iter()
-            .filter(|(_, stream)| stream.highest_ms < self.floor_ms);
+            .filter(|(_, stream)| stream.progress_ms < self.floor_ms);
+        let patience_ms = self.max_backlog_ms.map(|it| it - it / RESERVE_DIVISOR);
         Watermarks {
             reports: self,
             time_ms: self
@@ -147,6 +158,7 @@ impl Reports {
             outages: self.outages.values().collect(),
             delayed,
             first_tenants,
+            urgent_ms: now_ms.saturating_sub(patience_ms.unwrap_or(i64::MAX)),
             lagging: lagging.map(|(id, _)| *id).collect(),
             first_ms: self.first_ms,
         }
@@ -194,7 +206,7 @@ impl Reports {
             self.floor_ms += now_ms.saturating_sub(self.advanced_ms).clamp(0, OUTAGE_MS);
         }
         self.advanced_ms = now_ms;
-        let slowest_ms = self.slowest_ms(|stream| stream.highest_ms);
+        let slowest_ms = self.slowest_ms(|stream| stream.progress_ms);
         self.floor_ms = self
             .floor_ms
             .max(slowest_ms - MAX_LAG_MS)
@@ -210,7 +222,7 @@ impl Reports {
     fn awaited(&self) -> impl Iterator<Item = &Reported> {
         self.streams
             .values()
-            .filter(|stream| stream.highest_ms >= self.floor_ms)
+            .filter(|stream| stream.progress_ms >= self.floor_ms)
     }
 
     /// Returns the delayed tenants of the awaited streams. A stream that its reader has closed keeps an earlier report.
@@ -245,7 +257,8 @@ impl Watermarks<'_> {
     pub fn of<'a>(&'a self, tenant: &'a str) -> Watermark<'a> {
         let own_ms = self.delayed.get(tenant).copied().unwrap_or(i64::MAX);
         let first_tenants = self.first_tenants.iter().flatten();
-        let others = first_tenants.filter(|first| first.tenant != tenant);
+        let others =
+            first_tenants.filter(|first| first.tenant != tenant && own_ms > self.urgent_ms);
         let others_ms = others.map(|first| first.others_ms);
         Watermark {
             time_ms: others_ms.fold(self.time_ms.min(own_ms), i64::min),
@@ -269,11 +282,28 @@ impl Watermarks<'_> {
     /// Returns whether the watermarks include a stream.
     pub(crate) fn awaits(&self, stream: StreamId) -> bool {
         let reported = self.reports.streams.get(&stream);
-        reported.is_some_and(|stream| stream.highest_ms >= self.reports.floor_ms)
+        reported.is_some_and(|stream| stream.progress_ms >= self.reports.floor_ms)
     }
 }
 
 impl Reported {
+    /// Notes a reported time. Returns whether the stream has advanced.
+    fn advance(&mut self, time_ms: i64, now_ms: i64) -> bool {
+        if time_ms > self.highest_ms {
+            self.lower_ms = 0;
+        }
+        let last_ms = match time_ms < self.highest_ms {
+            true => &mut self.lower_ms,
+            false => &mut self.highest_ms,
+        };
+        let step_ms = time_ms.saturating_sub(*last_ms).max(0) * i64::from(*last_ms > 0);
+        *last_ms = time_ms.max(*last_ms);
+        let before_ms = self.progress_ms;
+        self.progress_ms = (before_ms + step_ms).max(time_ms).min(now_ms);
+        self.highest_ms = self.highest_ms.min(now_ms);
+        self.progress_ms > before_ms
+    }
+
     fn first_tenant(&self) -> Option<&FirstTenant> {
         self.report.get(self.index)?.first_tenant.as_ref()
     }

@@ -4,6 +4,7 @@
 mod faults;
 mod many_tenants;
 mod room;
+mod watermarks;
 mod world;
 
 use fixtures::Format;
