@@ -320,6 +320,30 @@ fn tenant_that_is_switched_off_or_scraped_waits_for_the_majority() {
 }
 
 #[test]
+fn scraped_tenant_waits_on_a_generator_that_no_scrape_has_reached() {
+    // The small tenant gets its first spans there during the split. The large one has been its helper.
+    for scraped in 0..2 {
+        let mut outage = Outage::begin(|_| ());
+        let cluster = &mut outage.cluster;
+        cluster.heal(&[1, 2, 3]);
+        cluster.start(DISTRIBUTORS[1]);
+        cluster.wait(5_000);
+        let (tenant, other) = (&cluster.tenants[scraped], &cluster.tenants[1 - scraped]);
+        let (tenant, other) = (tenant.clone(), other.clone());
+        let home = cluster.nodes[1].accepting().unwrap().generator();
+        home.note_scraper(&tenant);
+        cluster.wait(1_000);
+        cluster.split(&[3, DISTRIBUTORS[1]]);
+        cluster.entries = vec![0, DISTRIBUTORS[1]];
+        cluster.wait(45_000);
+        let fallback = &cluster.destination.fallback;
+        assert_eq!(fallback.spans(Some(&tenant)), 0, "{tenant}");
+        assert!(fallback.spans(Some(&other)) > 0, "{other}");
+        outage.end();
+    }
+}
+
+#[test]
 fn generator_that_was_cut_off_without_spans_writes_no_fallback_series_when_it_returns() {
     let mut outage = Outage::begin(|_| ());
     outage.cluster.heal(&[1, 2, 3]);

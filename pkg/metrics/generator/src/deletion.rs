@@ -125,7 +125,7 @@ impl TenantDeletion {
             }
             return Ok(None);
         };
-        instance.fallback().collect(&self.tenants);
+        instance.fallback().collect(&self.tenants, true);
         let ended_fallback = instance.fallback().end(&self.tenants);
         // No generator continues these counts, so they need no safe state.
         instance.usage.publish(&instance.usage.take());

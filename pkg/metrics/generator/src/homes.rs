@@ -19,6 +19,7 @@ pub(crate) mod internals;
 mod lock_waits;
 mod metrics;
 mod move_permits;
+mod scraped_tenants;
 mod series_host;
 mod shared_targets;
 mod shutdown;
@@ -99,6 +100,7 @@ struct HomeState {
     may_leave_samples: AtomicBool,
     /// Whether it had lacked a quorum for long enough at the last tick.
     is_fallback_due: AtomicBool,
+    scraped: scraped_tenants::ScrapedTenants,
     /// Whether the generator accepts no more pushes.
     is_stopping: AtomicBool,
     /// Whether its votes are saved, so that it must cast no more.
@@ -139,6 +141,7 @@ impl Homes {
             sequence: AtomicU64::new(0),
             may_leave_samples: AtomicBool::new(false),
             is_fallback_due: AtomicBool::new(false),
+            scraped: Default::default(),
             is_stopping: AtomicBool::new(false),
             is_saved: RwLock::new(false),
             doubt_log: LogThrottle::new(LOG_INTERVAL),
@@ -481,12 +484,6 @@ impl Homes {
     /// Returns the tenants for which it does more than to vote, and those with a request since the last tick.
     fn entries(&self) -> EntryList {
         self.state.entries.all()
-    }
-}
-
-impl HomeState {
-    fn next_sequence(&self) -> u64 {
-        self.sequence.fetch_add(1, Ordering::Relaxed) + 1
     }
 }
 

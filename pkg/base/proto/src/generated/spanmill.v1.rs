@@ -64,7 +64,7 @@ pub struct HomeRequest {
     pub term: u64,
     #[prost(string, repeated, tag = "14")]
     pub full: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(oneof = "home_request::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 13")]
+    #[prost(oneof = "home_request::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 13, 15")]
     pub kind: ::core::option::Option<home_request::Kind>,
 }
 /// Nested message and enum types in `HomeRequest`.
@@ -89,6 +89,8 @@ pub mod home_request {
         Relay(super::Increments),
         #[prost(message, tag = "13")]
         Patch(super::StatePatch),
+        #[prost(bool, tag = "15")]
+        Scraped(bool),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -195,7 +195,7 @@ impl Collector {
     /// Returns whether a periodic collection comes before the next samples are due. With a `sample_interval` of N
     /// collection intervals, they are due at the Nth time of the tenant's schedule after the last ones. See
     /// docs/internals/adr/0096-low-cost-preset.md.
-    fn is_before_samples(&self, source: &Aggregator) -> bool {
+    pub(crate) fn is_before_samples(&self, source: &Aggregator) -> bool {
         let (config, tenant) = (&source.config, &source.identity.tenant);
         let interval = config.collection_interval;
         let extra = config.sample_interval().saturating_sub(interval);

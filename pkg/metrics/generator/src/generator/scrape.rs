@@ -58,10 +58,11 @@ pub struct Scraper {
 impl Generator {
     /// Notes the request of a scraper that stores a tenant's series, even if this generator cannot answer it.
     pub fn note_scraper(&self, tenant: &TenantId) {
-        if let Some(instance) = self.tenants.get(tenant) {
-            instance
-                .scrape_marks
-                .note_request(instance.clock.unix_millis());
+        // Clients choose the ids, so unknown tenants must take no memory.
+        if let Some(homes) = &self.homes
+            && self.tenants.get(tenant).is_some()
+        {
+            homes.announce_scraper(tenant);
         }
     }
 

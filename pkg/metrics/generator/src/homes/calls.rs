@@ -21,15 +21,13 @@ use proto::cluster::{HomeAnswer, HomeAnswers, HomeOutcome, HomeRequest, HomeRequ
 use tokio::sync::Notify;
 
 use super::entry::Entry;
+use super::wire::transfer_time;
 use super::{Homes, copy_patches, shared_targets, wire};
 use crate::state::pieces::{self, LARGE_BYTES};
 
 /// The number of requests in a call, and the size at which it gets no more.
 const MAX_REQUESTS: usize = 128;
 const FULL_CALL_BYTES: usize = 1 << 20;
-
-/// The speed that timeouts allow for encoding, sending or restoring a state, in bytes per second.
-const SLOWEST_TRANSFER: f64 = 20e6;
 
 /// The duration of a call from which its receiver counts as slow, and for how long.
 const SLOW_CALL: Duration = Duration::from_millis(250);
@@ -404,6 +402,10 @@ impl Homes {
         let tenant = TenantId::parse(&request.tenant).ok()?;
         let increments = match &request.kind {
             Some(Kind::Increments(increments)) => Some(increments.clone()),
+            Some(Kind::Scraped(_)) => {
+                self.note_scraped(&tenant);
+                return Some(HomeAnswer::default());
+            }
             _ => None,
         };
         // Requests about a large tenant would take all threads while it is collected or restored, and delay the rest
@@ -491,11 +493,6 @@ impl Homes {
         }
         answer
     }
-}
-
-/// Returns the time that timeouts allow for a number of bytes.
-pub(super) fn transfer_time(bytes: usize) -> Duration {
-    Duration::from_secs_f64(bytes as f64 / SLOWEST_TRANSFER)
 }
 
 #[cfg(test)]

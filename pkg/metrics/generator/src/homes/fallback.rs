@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use homes::limits::FALLBACK_DELAY;
 use model::{ClockState, TenantId};
+use overrides::TenantConfig;
 
 use super::Homes;
 use super::entry::Entry;
@@ -31,10 +32,9 @@ impl Homes {
     pub(super) fn collect_fallback(&self, tenant: &TenantId, instance: &Instance, now: Instant) {
         let (state, fallback) = (&self.state, instance.fallback());
         if let Some(_memory) = self.reserve_fallback(instance, now) {
-            state
-                .metrics
-                .series_rejected
-                .inc_by(fallback.collect(&self.tenants));
+            let is_last = state.is_stopping.load(Ordering::Relaxed);
+            let rejected = fallback.collect(&self.tenants, is_last);
+            state.metrics.series_rejected.inc_by(rejected);
             return;
         }
         fallback.end(&self.tenants);
@@ -70,7 +70,10 @@ impl Entry {
             return;
         }
         let (has_quorum, age) = state.voter.quorum(now);
-        let is_wanted = wants_fallback(instance, age);
+        let is_wanted = allows_fallback(&instance.config())
+            && !homes.was_scraped(tenant, age)
+            // Records wait in Kafka, and later fill the gap.
+            && !instance.stream_clock().is_on();
         if fallback.is_on() {
             // The home's verdict must not miss these spans for a long interval.
             let patience = instance.config().collection_interval.min(FALLBACK_DELAY);
@@ -121,15 +124,7 @@ impl Entry {
     }
 }
 
-/// Returns whether a tenant is better off with fallback series. The quorum was lost or regained `age` ago.
-fn wants_fallback(instance: &Instance, age: Duration) -> bool {
-    let config = instance.config();
-    let changed_ms = instance.clock.unix_millis() - age.as_millis() as i64;
-    config.fallback_series
-        && !config.remote_write.is_empty()
-        && !config.disable_collection
-        // A scraper reads only the home, so it would never get these counts.
-        && !instance.scrape_marks.had_scraper_at_or_after(changed_ms)
-        // Records wait in Kafka, and later fill the gap.
-        && !instance.stream_clock().is_on()
+/// Returns whether a tenant's settings allow fallback series.
+pub(super) fn allows_fallback(config: &TenantConfig) -> bool {
+    config.fallback_series && !config.remote_write.is_empty() && !config.disable_collection
 }

@@ -16,7 +16,6 @@ use proto::cluster::{AppliedIncrements, TenantState};
 use telemetry::error_chain;
 
 use self::states::CollectedState;
-use super::calls::transfer_time;
 use super::copy_patches::CopyPatches;
 use super::shared_targets::SharedTargets;
 use super::{Homes, wire};
@@ -204,7 +203,7 @@ impl Host for SeriesHost<'_> {
         if self.series.state_bytes < pieces::LARGE_BYTES {
             return Duration::ZERO;
         }
-        transfer_time(self.series.state_bytes)
+        wire::transfer_time(self.series.state_bytes)
     }
 
     fn reserve(&mut self, need: Need<'_>) -> bool {
@@ -245,7 +244,7 @@ impl Host for SeriesHost<'_> {
     }
 
     fn next_number(&mut self) -> u64 {
-        self.homes.state.next_sequence()
+        self.homes.state.sequence.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     fn send(&mut self, to: &str, request: Request, ticket: Ticket) {

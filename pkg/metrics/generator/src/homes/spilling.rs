@@ -8,10 +8,9 @@ use homes::{Answer, Collection, Tenant};
 use lifecycle::Shutdown;
 use model::TenantId;
 
-use super::Homes;
-use super::calls::transfer_time;
 use super::entry::Entry;
 use super::series_host::SeriesHost;
+use super::{Homes, wire};
 use crate::spill::{Change, Locked, Withheld};
 use crate::throttle::Work;
 
@@ -160,7 +159,7 @@ impl Entry {
             machine: &self.machine,
             applied: &self.series.applied,
             memory: &self.series.memory,
-            transfer_time: transfer_time(self.series.state_bytes),
+            transfer_time: wire::transfer_time(self.series.state_bytes),
         }
     }
 }

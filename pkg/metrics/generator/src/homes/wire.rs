@@ -3,6 +3,8 @@
 //! The body of a state is an encoded [`TenantState`] without the fields that the state machine reads.
 //! That of increments is an encoded [`cluster::Increments`] with only the series and the usage.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use homes::{
     Answer, Counts, Increments, Kind, Mark, Outcome, Request, Saved, State, Tenure, Version,
@@ -18,6 +20,14 @@ use telemetry::Expected as _;
 use super::copy_patches;
 use crate::state::increments::{counts_body, counts_of};
 use crate::state::pieces;
+
+/// The speed that timeouts allow for encoding, sending or restoring a state, in bytes per second.
+const SLOWEST_TRANSFER: f64 = 20e6;
+
+/// Returns the time that timeouts allow for a number of bytes.
+pub(super) fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / SLOWEST_TRANSFER)
+}
 
 pub(super) fn request(tenant: &TenantId, source: &str, request: Request) -> HomeRequest {
     let mut term = 0;
@@ -59,6 +69,7 @@ pub(super) fn read_request(
         WireKind::Increments(counts) => Kind::Increments(read_increments(counts)),
         WireKind::Relay(counts) => Kind::Relay(read_increments(counts)),
         WireKind::Invite(_) => Kind::Invite(request.term),
+        WireKind::Scraped(_) => return None,
     };
     Some(Request {
         epoch: request.epoch,

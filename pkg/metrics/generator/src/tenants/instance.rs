@@ -43,6 +43,7 @@ use self::fallback::{Fallback, FallbackHandle};
 pub(crate) use self::fingerprint::CopyFingerprint;
 use self::locks::{Collections, Exclusive, Ingest, Locks, Paused};
 use self::role::{PushCounters, Role};
+pub(crate) use self::scrape_marks::SCRAPER_PATIENCE_MS;
 use self::scrape_marks::ScrapeMarks;
 pub(crate) use self::state::{restore_series, saved_labels};
 use self::status::Status;

@@ -109,15 +109,20 @@ impl FallbackHandle<'_> {
     }
 
     /// Adds the helper's new counts to the series, and writes their samples. Returns the number of series whose counts
-    /// were rejected.
-    pub(crate) fn collect(self, tenants: &Tenants) -> u64 {
+    /// were rejected. `is_last` says that the series end next, and no home may come for the counts.
+    pub(crate) fn collect(self, tenants: &Tenants, is_last: bool) -> u64 {
         let Self(instance) = self;
         let mut series = instance.fallback.series.lock();
         let Some(series) = series.as_deref_mut() else {
             return 0;
         };
         let former = series.apply_settings(instance);
-        let rejected = series.add_increments(instance);
+        // Counts without a sample stay with the helper. A takeover replaces the baselines of delta temporality, so a
+        // last value must not be higher than the sample before it.
+        let rejected = match is_last || former.is_some() || series.takes_samples(instance) {
+            true => series.add_increments(instance),
+            false => 0,
+        };
         series.collect(instance, tenants, former.as_ref(), CollectionKind::Periodic);
         let registry = &series.aggregator.registry;
         // A series that is no longer active may still lack its staleness marker.
@@ -126,7 +131,7 @@ impl FallbackHandle<'_> {
         rejected
     }
 
-    /// Writes last values and staleness markers, and returns the number of series. Counts since the last collection are
+    /// Writes last values and staleness markers, and returns the number of series. Counts since the last sample are
     /// left for the home.
     pub(crate) fn end(self, tenants: &Tenants) -> u64 {
         let fallback = &self.0.fallback;
@@ -154,6 +159,13 @@ impl Series {
             let next = self.aggregator.with_registry(registry, now_ms);
             std::mem::replace(&mut self.aggregator, next)
         })
+    }
+
+    /// Returns whether neither `sample_interval` nor the limit on billed samples defers a periodic collection now.
+    fn takes_samples(&self, instance: &Instance) -> bool {
+        let (source, collector, now) = (&self.aggregator, &self.collector, instance.tenant_time());
+        !collector.is_before_samples(source)
+            && !billed_samples::skips_collection(collector, source, CollectionKind::Periodic, now)
     }
 
     fn add_increments(&self, instance: &Instance) -> u64 {

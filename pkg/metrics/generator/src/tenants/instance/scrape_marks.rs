@@ -15,7 +15,7 @@ const MAX_GROUPS: usize = 100;
 
 /// How long last values wait for a group after its last scrape, in milliseconds. Prometheus shows a series for five
 /// minutes, so scrapes are at most two minutes apart.
-const PATIENCE_MS: u64 = 150_000;
+pub(crate) const SCRAPER_PATIENCE_MS: u64 = 150_000;
 
 /// The progress of a group before its first scrape on this generator.
 const NOTHING: Scraped = Scraped {
@@ -29,8 +29,6 @@ const NOTHING: Scraped = Scraped {
 pub(crate) struct ScrapeMarks {
     groups: Mutex<BTreeMap<u64, Group>>,
     rounds: AtomicI64,
-    /// The time of the last request of a scraper at this generator, in milliseconds since the Unix epoch.
-    requested_ms: AtomicI64,
 }
 
 /// Times are in milliseconds since the Unix epoch.
@@ -81,23 +79,12 @@ impl ScrapeMarks {
         let groups = self.groups.lock();
         let recent = groups
             .values()
-            .filter(|it| it.visited_ms.abs_diff(now_ms) <= PATIENCE_MS);
+            .filter(|it| it.visited_ms.abs_diff(now_ms) <= SCRAPER_PATIENCE_MS);
         recent.map(|it| it.scraped).reduce(|one, other| Scraped {
             round: one.round.min(other.round),
             counted_before_ms: one.counted_before_ms.min(other.counted_before_ms),
             started_until_ms: one.started_until_ms.min(other.started_until_ms),
         })
-    }
-
-    /// Notes the request of a scraper.
-    pub(crate) fn note_request(&self, now_ms: i64) {
-        self.requested_ms.store(now_ms, Ordering::Relaxed);
-    }
-
-    /// Returns whether a scraper was still expected at a time, or has come since.
-    pub(crate) fn had_scraper_at_or_after(&self, time_ms: i64) -> bool {
-        let requested_ms = self.requested_ms.load(Ordering::Relaxed);
-        requested_ms > 0 && requested_ms.saturating_add_unsigned(PATIENCE_MS) >= time_ms
     }
 
     /// Returns the number of a new round.

@@ -120,7 +120,7 @@ impl Fixture {
         instance.push(&push).unwrap();
         instance.clock.set(now + 15 * SECOND);
         instance.collect(CollectionKind::Periodic);
-        assert_eq!(instance.fallback().collect(&self.tenants), 0);
+        assert_eq!(instance.fallback().collect(&self.tenants, false), 0);
         std::mem::take(&mut self.recorder.lines.lock())
     }
 }
@@ -179,4 +179,35 @@ fn samples_follow_the_sample_interval() {
     });
     let samples = [(); 9].map(|()| fixture.push_and_collect().len());
     assert_eq!(samples, [1, 0, 0, 0, 1, 0, 0, 0, 1]);
+}
+
+#[test]
+fn counts_without_a_sample_are_left_for_the_home_unless_the_generator_stops() {
+    let deferred = TenantConfig {
+        min_sample_interval: Duration::from_secs(60),
+        ..config()
+    };
+    let skipped = TenantConfig {
+        max_billed_samples_per_minute: 1,
+        ..config()
+    };
+    for (name, config) in [("deferred", deferred), ("skipped", skipped)] {
+        for stops in [false, true] {
+            let fixture = Fixture::begin(config.clone());
+            // Each collection before the first one without samples has written its span.
+            let written = (0..100).position(|_| fixture.push_and_collect().is_empty());
+            let (written, instance) = (written.unwrap(), &fixture.instance);
+            if stops {
+                instance.fallback().collect(&fixture.tenants, true);
+            }
+            instance.fallback().end(&fixture.tenants);
+            let (lines, last) = (fixture.recorder.lines.lock(), written + usize::from(stops));
+            assert!(
+                lines[0].contains(&format!(" [{last}.0")),
+                "{name}: {lines:?}"
+            );
+            let left = instance.role().take_increments().map(|(_, spans)| spans);
+            assert_eq!(left, (!stops).then_some(1), "{name}");
+        }
+    }
 }
