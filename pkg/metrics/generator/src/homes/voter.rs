@@ -7,7 +7,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -20,6 +20,10 @@ use placement::{Member, MemberState, Role};
 
 use self::files::{Files, RosterFile, Votes};
 use crate::throttle::Throttle;
+
+/// The pause after a failed write of the roster, in milliseconds.
+const RETRY_MS: u64 = 1_000;
+const NO_FAILURE: i64 = i64::MIN;
 
 /// A generator as a voter, or a distributor as a witness. Clones share it.
 ///
@@ -54,6 +58,8 @@ struct Shared {
     files: Option<Files>,
     /// Held while the roster is written, so that no older one replaces it.
     roster_file: Mutex<RosterFile>,
+    /// The time at which its last write failed, in milliseconds since the Unix epoch; [`NO_FAILURE`] after a success.
+    roster_failed_ms: AtomicI64,
     saved_votes: Mutex<Votes>,
     /// The bounds for sample times, and whether they are kept on disk.
     bounds: Mutex<(SampleBounds, bool)>,
@@ -114,6 +120,7 @@ impl Voter {
             phase: Mutex::default(),
             is_retiring: AtomicBool::new(false),
             roster_file: Mutex::default(),
+            roster_failed_ms: AtomicI64::new(NO_FAILURE),
             proven_epoch: AtomicU64::new(0),
             health: Mutex::default(),
             throttle: Throttle::default(),
@@ -156,9 +163,11 @@ impl Voter {
         answer
     }
 
-    /// Returns whether [`flush`](Self::flush) has anything to write.
+    /// Returns whether [`flush`](Self::flush) has anything to write. A failed write is due again after a second.
     pub fn needs_flush(&self) -> bool {
+        let failed_ms = self.0.roster_failed_ms.load(Ordering::Relaxed);
         self.0.voting.lock().has_changed()
+            || failed_ms != NO_FAILURE && failed_ms.abs_diff(self.0.clock.unix_millis()) >= RETRY_MS
     }
 
     /// Writes the roster and the votes on the next one to disk, if they have changed. Call this every 100 ms.
@@ -176,6 +185,11 @@ impl Voter {
             let stored = voting.stored().clone();
             drop(voting);
             *file = files.write_roster(&stored);
+            let failed_ms = match *file {
+                RosterFile::Current => NO_FAILURE,
+                RosterFile::SetAside | RosterFile::Misleading => self.0.clock.unix_millis(),
+            };
+            self.0.roster_failed_ms.store(failed_ms, Ordering::Relaxed);
         }
         *file
     }
@@ -395,7 +409,7 @@ impl Health {
             }
         } else if voting.lacks_quorum() && self.has_quorum.replace(false) != Some(false) {
             tracing::warn!(
-                "this generator reaches no majority of the voters, so it writes no samples, and after 30 s only \
+                "this generator reaches no majority of the voters, so it writes no samples, and after 30 s at most \
                  fallback series; if the others are gone for good, run `spanmillctl ring forget` for them"
             );
         }

@@ -91,6 +91,13 @@ fn votes_are_complete_again_once_the_disk_has_room() {
     let first = open(directory.path(), 1);
     promise(&first, 5);
     fs::remove_dir(obstacle).unwrap();
+    assert!(!first.needs_flush());
+    first.0.clock.set(1_000_000_000);
+    assert!(first.needs_flush());
+    first.flush();
+    assert!(directory.path().join("roster.json").exists());
+    first.0.clock.set(2_000_000_000);
+    assert!(!first.needs_flush());
     first.save_votes(Votes::new());
 
     assert!(!directory.path().join("roster.old").exists());
