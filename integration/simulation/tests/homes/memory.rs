@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use generator::MemoryUse;
 use generator::simulation_access::{Homes, Outlet as _};
@@ -381,4 +382,27 @@ fn undelivered_samples_skip_a_generator_that_is_too_full_for_their_tenant() -> R
     assert!(has_none(1) && has_none(order[1]));
     run.cluster.is_destination_down = false;
     run.check_counts(0)
+}
+
+#[test]
+fn undelivered_samples_skip_a_generator_that_has_given_up_its_claim() -> Result<(), String> {
+    let mut run = Run::new(1, 3, false);
+    run.add_tenant(1, 500);
+    run.wait(2 * INTERVAL_MS - 4_000)?;
+    let tenant = run.large[0].0.clone();
+    let order = run.cluster.order(0, &tenant);
+    // The tenant has a collection in this second.
+    run.cluster.is_destination_down = true;
+    run.wait(1_500)?;
+    run.cluster.begin_stop(1);
+    run.wait(1_000)?;
+    let successor = |run: &Run, after_ms| {
+        let at = run.cluster.now() + Duration::from_millis(after_ms);
+        let member = run.homes(1).successor_of(&tenant, at);
+        member.map(|it| it.token_seed as usize)
+    };
+    assert_eq!(successor(&run, 0), Some(order[1]));
+    // No further claim has arrived by then.
+    assert_eq!(successor(&run, 1_000), None);
+    Ok(())
 }

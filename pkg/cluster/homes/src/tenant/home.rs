@@ -36,8 +36,8 @@ pub(super) struct Home {
     holders: BTreeSet<NodeId>,
     /// No round starts before this time, so that an agreed claim finds the home ready.
     pub(super) moves_until: Duration,
-    /// The generator whose claim waits until it has the undelivered samples of this home.
-    claimant: Option<NodeId>,
+    /// The generator whose claim waits until it has the undelivered samples of this home, and when it last repeated it.
+    claimant: Option<(NodeId, Duration)>,
     has_ended: bool,
 }
 
@@ -138,10 +138,19 @@ impl Tenant {
         matches!(&self.role, Role::Home(home) if home.round.as_ref().is_some_and(has_data))
     }
 
-    /// Returns whether a generator has claimed the tenant from this home, and so has reserved memory for it. Only that
+    /// Returns whether a generator still claims the tenant from this home, and so has reserved memory for it. Only that
     /// one may get the undelivered samples. Any other could decline the tenant, and deliver them too late.
-    pub fn is_claimed_by(&self, generator: &str) -> bool {
-        matches!(&self.role, Role::Home(home) if home.claimant.as_deref() == Some(generator))
+    pub fn is_claimed_by(&self, generator: &str, now: Duration) -> bool {
+        self.last_claim_of(generator)
+            .is_some_and(|at| now < at + PATIENCE)
+    }
+
+    fn last_claim_of(&self, generator: &str) -> Option<Duration> {
+        let Role::Home(home) = &self.role else {
+            return None;
+        };
+        let (claimant, at) = home.claimant.as_ref()?;
+        (claimant == generator).then_some(*at)
     }
 
     /// Returns whether this generator is taking the tenant over.
@@ -219,14 +228,14 @@ impl Step<'_> {
     pub(super) fn defers_claim(&mut self, sender: &str, lacks_processors: bool) -> bool {
         let is_accepted = self.view.own.has_quorum
             && self.hands_samples_to(sender)
-            && (self.tenant.is_claimed_by(sender)
+            && (self.tenant.last_claim_of(sender).is_some()
                 || !self.keeps_tenant_from(sender, lacks_processors));
         let Role::Home(home) = &mut self.tenant.role else {
             return false;
         };
         let defers = is_accepted && (home.round.is_some() || !self.host.is_delivered());
         if defers {
-            home.claimant = Some(sender.to_owned());
+            home.claimant = Some((sender.to_owned(), self.now));
         }
         defers
     }

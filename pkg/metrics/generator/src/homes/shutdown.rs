@@ -29,7 +29,7 @@ impl Homes {
         self.state.may_leave_samples.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the next home of a tenant whose home this is, once that generator has claimed the tenant. Returns
+    /// Returns the next home of a tenant whose home this is, while that generator claims the tenant. Returns
     /// `None` while the tenant is busy.
     pub fn successor_of(&self, tenant: &TenantId, now: Instant) -> Option<Member> {
         let config = self.tenants.config_of(tenant);
@@ -43,7 +43,7 @@ impl Homes {
                 .filter_map(|it| placement.member(it));
             let first = order.find(|member| !step.host.is_full(&member.id))?;
             let is_next = step.other_first().is_some_and(|next| **next == *first.id);
-            (is_next && step.tenant.is_claimed_by(&first.id)).then(|| first.clone())
+            (is_next && step.tenant.is_claimed_by(&first.id, step.now)).then(|| first.clone())
         })?
     }
 
