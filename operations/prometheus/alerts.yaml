@@ -266,7 +266,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} gets no answers from a majority of the voters, and writes only fallback series."
+          summary: "{{ $labels.instance }} gets no answers from a majority of the voters, and writes at most fallback series."
 
       - alert: SpanmillTenantLacksCopy
         expr: increase(spanmill_generator_home_unconfirmed_collections_total[10m]) > 0
