@@ -344,3 +344,26 @@ async fn forall_sequences_of_changes_exactly_those_that_would_ever_leak_a_key_ar
     }
     assert!(outcomes.iter().all(|count| *count > 30), "{outcomes:?}");
 }
+
+#[tokio::test]
+async fn fraction_is_rejected_as_a_header_but_not_as_the_default_of_a_dimension() {
+    let storage = tempfile::tempdir().unwrap();
+    let process = Process::start(storage.path(), 0).await.unwrap();
+    let destination = json!({"url": "https://a", "headers": {"a": 1.1}});
+    for (settings, path) in [
+        (
+            json!({"remote_write": [destination]}),
+            "remote_write[0].headers.a",
+        ),
+        (
+            json!({"remote_write_headers": {"a": 1.1}}),
+            "remote_write_headers.a",
+        ),
+    ] {
+        let patch = process.patch(json!({"metrics_generator": settings}), None);
+        let error = patch.await.unwrap_err();
+        assert!(error.contains(&format!("{path}: is text")), "{error}");
+    }
+    let defaults = json!({"processor": {"requests": {"dimension_defaults": {"a": 1.5}}}});
+    process.set(defaults, None).await;
+}
