@@ -1,5 +1,7 @@
 //! Assembles the HTTP and gRPC routes of each listener, with access control.
 
+mod internal;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -13,26 +15,24 @@ use http_api::cross_site_protection::reject_cross_site;
 use http_api::job_middleware::TenantJobs;
 use http_api::log_level::LogLevels;
 use http_api::missing_service::MissingServices;
-use http_api::node_service::NodeService;
 use http_api::operator_api::{self, OperatorApi};
 use http_api::overrides_api::{self, OverridesApi};
 use http_api::services_api::Services;
 use http_api::status_pages::Pages;
 use http_api::web_pages::{self, BROWSER_PAGES, Ui};
 use node::ShutdownGroup;
-use node::cluster::{HomeCalls, PeerOverrides, ScrapeProxy, StreamCalls};
+use node::cluster::ScrapeProxy;
 use node::operator_commands::OperatorCommands;
-use node::push_services::{NodePushService, PUSH_SERVICE, push_record_routes};
+use node::push_services::NodePushService;
 use node::readiness::Stage;
 use query_api::TraceqlApi;
 use query_api::span_queries::SpanQueries;
 use scheduler::{MemoryLimit, Scheduler};
 use server::authentication::RequiredAccess;
 use server::grpc::Health;
-use server::nodes::NODE_PUSH_SERVICE;
 use server::{
     Admission, Authentication, DeclaredRouter, DirectRoute, ListenerRoutes, MemoryBudget,
-    NodeAuthentication, RequestMetrics, Tenancy,
+    RequestMetrics, Tenancy,
 };
 use telemetry::Expected as _;
 use tenant_store::StoredLayers;
@@ -211,82 +211,6 @@ impl Routes<'_> {
     /// Rejects requests to routes until the saved state is restored.
     fn once_restored(&self, routes: Router) -> Router {
         self.pages.readiness.serves_from(Stage::Joining, routes)
-    }
-
-    fn internal(&self) -> DeclaredRouter {
-        let readiness = &self.pages.readiness;
-        let once_restored = |routes| readiness.serves_declared_from(Stage::Joining, routes);
-        let limit = self.config.server.grpc_server_max_recv_msg_size.as_usize();
-        let nodes = NodeAuthentication::new(&self.config.node_authentication);
-        let mut router = DeclaredRouter::default();
-        let mut services: &[_] = &[];
-        if self.pages.ring.is_some()
-            && let Some(tenants) = self.pages.tenants.clone().expected()
-        {
-            let service = NodeService {
-                deletion: self.deletion.clone(),
-                tenants,
-                log_levels: self.log_levels.clone(),
-                scheduler: self.scheduler.clone(),
-                services: self.services.clone(),
-                queries: self.queries.clone(),
-            };
-            router = once_restored(service.routes(nodes.clone(), limit));
-        }
-        if let Some(cluster) = &self.services.cluster {
-            router = router.merge(once_restored(cluster.heartbeat_routes(nodes.clone())));
-            router = router.merge(cluster.existing_tenant_routes(nodes.clone()));
-            let layers = self.stored_layers.clone();
-            router = router.merge(PeerOverrides::routes(layers, nodes.clone()));
-            if self.distributor.is_some() {
-                // Served from the start, so that the records are there before the first push.
-                router = router.merge(push_record_routes(
-                    cluster.push_history.clone(),
-                    nodes.clone(),
-                ));
-            }
-        }
-        if let Some(generator) = &self.generator {
-            services = &[PUSH_SERVICE];
-            let mut routes = node::push_services::tempo_push_routes(
-                generator.clone(),
-                self.services
-                    .cluster
-                    .as_ref()
-                    .map(|it| it.directory.clone()),
-                self.tenancy,
-                limit,
-                self.budget.clone(),
-            );
-            routes = routes.merge(self.traceql_api().generator_routes());
-            if let (Some(homes), Some(proxy)) = (generator.homes(), &self.scrape_proxy) {
-                routes = routes
-                    .merge(StreamCalls::routes(
-                        generator.clone(),
-                        self.budget.clone(),
-                        nodes.clone(),
-                    ))
-                    .merge(node::push_services::sample_import_routes(
-                        generator.clone(),
-                        nodes.clone(),
-                        limit,
-                    ))
-                    .merge(HomeCalls::routes(
-                        homes,
-                        self.memory_limit.clone(),
-                        nodes.clone(),
-                    ))
-                    .merge(proxy.node_routes(nodes).expected().unwrap_or_default());
-            }
-            router = router.merge(once_restored(routes));
-        }
-        if let Some(node_pushes) = &self.node_pushes {
-            services = &[PUSH_SERVICE, NODE_PUSH_SERVICE];
-            // These routes are served from the start: they tell distributors themselves that the
-            // generator is not ready.
-            router = router.merge(node_pushes.routes(self.push_limit(), limit));
-        }
-        router.merge(self.health.router(services))
     }
 
     fn admin(&self, address: SocketAddr) -> Router {
