@@ -99,9 +99,10 @@ fn each_tempo_name_is_unique_and_derived_from_existing_metrics() {
     assert_eq!(names.len(), described.len());
 }
 
-/// Names with the prefix of metrics that are not in `/metrics`: a label of generated series, and a
+/// Names with the prefix of metrics that are not in `/metrics`: labels of generated series, and a
 /// metric of `/usage_metrics`.
-const OTHER_NAMES: [&str; 2] = [
+const OTHER_NAMES: [&str; 3] = [
+    "spanmill_fallback",
     "spanmill_instance",
     "spanmill_usage_tracker_spans_received_total",
 ];
