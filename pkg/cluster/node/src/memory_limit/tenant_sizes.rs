@@ -44,7 +44,7 @@ struct Growth {
     base: TenantSize,
     /// The rest of the [`GROWTH_TIME`].
     left: Duration,
-    /// How long all its requests were rejected since it last stopped growing by itself.
+    /// How long all its requests were rejected since it last showed that it had stopped growing.
     rejected: Duration,
     /// The last measurement after which some of its requests were rejected.
     rejected_at: Option<Instant>,
@@ -87,6 +87,7 @@ impl TenantSizes {
             // Series that expire during a rejection return after it, which is no growth.
             if growth.rejected_at.is_none_or(|at| now >= at + GROWTH_TIME) {
                 growth.base.series = growth.base.series.min(size.series);
+                growth.rejected = Duration::ZERO;
             }
             if !growth.left.is_zero() && growth.left <= elapsed {
                 growth.rejected = Duration::ZERO;

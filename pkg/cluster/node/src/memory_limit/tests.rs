@@ -94,6 +94,15 @@ fn room_for_a_collection_rejects_only_a_tenant_that_grows() {
 }
 
 #[test]
+fn each_growth_ends_with_a_chance_of_its_own() {
+    let steps = (0..180).map(|second| (760_000 + second / 60 * 20_000, 75));
+    let rates = rejected_over_time([(700_000, 50)].into_iter().chain(steps), (0, 0));
+    for minute in rates[1..].chunks(60) {
+        assert_eq!((minute[1], minute[59]), (1.0, 0.0), "{rates:?}");
+    }
+}
+
+#[test]
 fn waiting_spans_take_memory_but_are_no_growth() {
     let (mut sizes, tenant) = (TenantSizes::default(), TenantId::single());
     for waiting_spans in [0, 20_000] {
