@@ -339,6 +339,16 @@ fn scraped_tenant_waits_on_a_generator_that_no_scrape_has_reached() {
         let fallback = &cluster.destination.fallback;
         assert_eq!(fallback.spans(Some(&tenant)), 0, "{tenant}");
         assert!(fallback.spans(Some(&other)) > 0, "{other}");
+        // The quorum returns for too short a time to bring another notice.
+        cluster.wait(160_000);
+        cluster.heal(&[1, 2, 3]);
+        cluster.wait(8_000);
+        let cut_off = cluster.nodes[3].running().unwrap();
+        assert_eq!(cut_off.voter.has_quorum(), Some(true));
+        cluster.split(&[3, DISTRIBUTORS[1]]);
+        cluster.wait(45_000);
+        let fallback = &cluster.destination.fallback;
+        assert_eq!(fallback.spans(Some(&tenant)), 0, "{tenant}");
         outage.end();
     }
 }

@@ -314,6 +314,10 @@ impl Homes {
         // The answers come first in `zip`, so that it takes no ticket without an answer. The remaining tickets fail
         // below.
         for (answer, (tenant, ticket)) in response.answers.into_iter().zip(&mut tickets) {
+            // Nothing waits for this answer, and a large tenant's lock would delay the others of the call.
+            if ticket == Ticket::None {
+                continue;
+            }
             // Tenants that are declined again and again would keep all permits.
             if (ticket, answer.outcome()) == (Ticket::Invite, HomeOutcome::Rejected)
                 || answer.lacks_memory
@@ -355,7 +359,7 @@ impl Homes {
         outcome: Outcome,
         now: Instant,
     ) {
-        for (tenant, ticket) in tickets {
+        for (tenant, ticket) in tickets.filter(|(_, ticket)| *ticket != Ticket::None) {
             let answer = Answer {
                 outcome,
                 ..Answer::default()

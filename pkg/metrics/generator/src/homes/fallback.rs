@@ -25,7 +25,13 @@ impl Homes {
     pub(super) fn has_fallback_become_due(&self, now: Instant) -> bool {
         let (has_quorum, age) = self.state.voter.quorum(now);
         let is_due = !has_quorum && age >= FALLBACK_DELAY;
-        !self.state.is_fallback_due.swap(is_due, Ordering::Relaxed) && is_due
+        let was_due = self.state.is_fallback_due.swap(is_due, Ordering::Relaxed);
+        match (was_due, is_due) {
+            (false, true) => self.forget_scrapers_that_left(age),
+            (true, false) => self.renew_scrapers(),
+            _ => {}
+        }
+        is_due && !was_due
     }
 
     /// Writes the fallback series of a helper, or ends them if they lack memory. The caller must hold the tenant's entry.

@@ -60,6 +60,19 @@ impl Homes {
         noted_ms.is_some_and(|it| is_expected(it, self.wall_ms() - ago.as_millis() as i64))
     }
 
+    /// Forgets the tenants whose scrapers were no longer expected this long ago.
+    pub(super) fn forget_scrapers_that_left(&self, ago: Duration) {
+        let at_ms = self.wall_ms() - ago.as_millis() as i64;
+        let scraped = &mut *self.state.scraped.0.lock();
+        scraped.retain(|_, noted_ms| is_expected(*noted_ms, at_ms));
+    }
+
+    /// Renews all notices after an outage, because the quorum can be lost again before the next ones arrive.
+    pub(super) fn renew_scrapers(&self) {
+        let (now_ms, scraped) = (self.wall_ms(), &mut *self.state.scraped.0.lock());
+        scraped.values_mut().for_each(|noted_ms| *noted_ms = now_ms);
+    }
+
     fn wall_ms(&self) -> i64 {
         self.tenants.dependencies.clock.unix_millis()
     }
