@@ -58,7 +58,12 @@ mod full_suite {
             let mut survivor = Node::start(g1, Target::All, &config).await?;
             let mut second = Node::start(g2, Target::Generator, &config).await?;
             let mut third = Node::start(g3, Target::Generator, &config).await?;
-            survivor.wait_for_generators(3).await?;
+            eventually("three voters", || async {
+                let ring = survivor.ring().await?;
+                ensure!(ring["voters"] == json!(["g1", "g2", "g3"]), "{ring:#}");
+                Ok(())
+            })
+            .await?;
             send(&survivor, "mixed", 1).await?;
             // With few samples, `rate()` would extrapolate the series very differently.
             let settled = format!("count_over_time({LAST_EDGE}[5m]) > 10");
