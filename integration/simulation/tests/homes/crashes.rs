@@ -2,7 +2,6 @@
 //! may lose one interval of them, none may count twice, and the invoice must have all that the destination has.
 
 use std::fs;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use document_store::config::StoreConfig;
@@ -76,7 +75,7 @@ impl Outage {
             _directory: directory,
         };
         assert!(
-            outage.spill_files(&all).is_empty(),
+            outage.cluster.spill_files(&all).is_empty(),
             "a healthy cluster spills nothing"
         );
         let cluster = &mut outage.cluster;
@@ -99,17 +98,6 @@ impl Outage {
         outage
     }
 
-    fn spill_files(&self, numbers: &[usize]) -> Vec<PathBuf> {
-        let Cluster { nodes, tenants, .. } = &self.cluster;
-        let paths = numbers.iter().flat_map(|number| {
-            let state = nodes[*number].directory.join("state");
-            tenants
-                .iter()
-                .map(move |it| state.join(it.directory()).join("home"))
-        });
-        paths.filter(|path| path.exists()).collect()
-    }
-
     fn crash(&mut self, numbers: &[usize]) {
         for number in numbers {
             self.cluster.note("crash of", *number);
@@ -122,7 +110,7 @@ impl Outage {
     fn end(mut self) -> Vec<String> {
         self.cluster.heal(&self.all);
         self.cluster.wait(20_000);
-        let files = self.spill_files(&self.all);
+        let files = self.cluster.spill_files(&self.all);
         let cluster = &mut self.cluster;
         cluster.is_sending = false;
         cluster.wait(3 * COLLECTION_INTERVAL_MS);
@@ -180,7 +168,7 @@ fn crash_in(mut outage: Outage, bug: Option<DiskBug>) -> Vec<String> {
         }
     }
     outage.cluster.wait_between(0..4_000);
-    let files = outage.spill_files(&minority).into_iter();
+    let files = outage.cluster.spill_files(&minority).into_iter();
     let files = Vec::from_iter(files.map(|path| (fs::read(&path).unwrap(), path)));
     // The crash can also come while the counts are on their way.
     if outage.cluster.random(0..3) > 0 {
@@ -258,7 +246,7 @@ fn planted_bugs_of_the_disk_are_found() {
 fn disk_that_rejects_writes_stops_no_samples_and_leaves_no_outdated_file() {
     for seed in 0..5 {
         let mut outage = Outage::begin(seed);
-        for path in outage.spill_files(&outage.minority) {
+        for path in outage.cluster.spill_files(&outage.minority) {
             fs::create_dir(path.with_extension("new")).unwrap();
         }
         outage.cluster.heal(&outage.all);
@@ -273,7 +261,7 @@ fn disk_that_rejects_writes_stops_no_samples_and_leaves_no_outdated_file() {
 #[test]
 fn failed_write_keeps_the_earlier_counts_of_an_outage_on_disk() {
     let mut outage = Outage::begin(0);
-    let files = outage.spill_files(&outage.minority);
+    let files = outage.cluster.spill_files(&outage.minority);
     assert!(!files.is_empty());
     for path in &files {
         fs::create_dir(path.with_extension("new")).unwrap();
@@ -281,14 +269,14 @@ fn failed_write_keeps_the_earlier_counts_of_an_outage_on_disk() {
     outage.cluster.wait(3 * COLLECTION_INTERVAL_MS);
     let homes = outage.cluster.nodes[1].accepting().unwrap();
     assert!(homes.tenants().save_failures() > 0);
-    assert_eq!(outage.spill_files(&outage.minority), files);
+    assert_eq!(outage.cluster.spill_files(&outage.minority), files);
 }
 
 #[test]
 fn file_on_a_disk_that_was_out_of_reach_counts_nothing_twice() {
     for seed in 0..5 {
         let mut outage = Outage::begin(seed);
-        let files = outage.spill_files(&[1]);
+        let files = outage.cluster.spill_files(&[1]);
         let directories = || files.iter().map(|path| path.parent().unwrap());
         for directory in directories() {
             fs::rename(directory, directory.with_extension("away")).unwrap();

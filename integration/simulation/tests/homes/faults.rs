@@ -1,5 +1,7 @@
 //! The faults of nodes and links, and the scenarios that combine them.
 
+use std::path::PathBuf;
+
 use super::Bug;
 use super::cluster::{Cluster, DISTRIBUTORS, GENERATORS, NODES, TICK_MS};
 use super::network::Traffic::{self, Answers, Gossip, Requests};
@@ -313,9 +315,15 @@ impl Cluster {
         let roster = self.nodes[mover].directory.join("roster.json");
         let old_roster = std::fs::read(&roster).unwrap();
         let mut side = [minority, &DISTRIBUTORS[1..]].concat();
+        let split_ms = self.now_ms;
         self.split(&side);
         self.wait_between(14_000..18_000);
-        self.crash(mover, self.now_ms);
+        // If a tenant's home and copy are both on the smaller side, its counts since the split wait on this volume.
+        let is_waiting = !self.spill_files(&[mover]).is_empty();
+        println!(
+            self.homes_of_small_tenant()
+        );
+        self.crash(mover, if is_waiting { split_ms } else { self.now_ms });
         std::fs::remove_dir_all(&self.nodes[mover].directory).unwrap();
         if self.options.bug == Some(Bug::OverlooksLostVolume) {
             std::fs::create_dir(&self.nodes[mover].directory).unwrap();
@@ -401,6 +409,16 @@ impl Cluster {
             self.cuts
                 .extend(to.iter().map(|traffic| (*traffic, *other, number)));
         }
+    }
+
+    pub(super) fn spill_files(&self, numbers: &[usize]) -> Vec<PathBuf> {
+        let paths = numbers.iter().flat_map(|number| {
+            let state = self.nodes[*number].directory.join("state");
+            self.tenants
+                .iter()
+                .map(move |it| state.join(it.directory()).join("home"))
+        });
+        paths.filter(|path| path.exists()).collect()
     }
 
     pub(super) fn running(&self) -> Vec<usize> {
