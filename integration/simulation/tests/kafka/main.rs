@@ -204,7 +204,10 @@ fn fast_clocks_misplace_no_other_records() {
 
 #[test]
 fn fast_clock_leaves_no_gap_after_readers_were_cut_off() {
-    check(Trouble::FastClockAndCutOffReaders);
+    let trouble = Trouble::FastClockAndCutOffReaders;
+    check(trouble);
+    // A tenant has three fast records in a row in one partition.
+    assert_eq!(run(trouble, 130_741_567, None), Ok(()));
 }
 
 #[test]

@@ -53,7 +53,7 @@ struct Mark {
 
 #[derive(Debug, Default)]
 struct TenantClock {
-    /// Its timestamps that are ahead of its time, in ascending order.
+    /// Its timestamps that are ahead of its time, and the last one before them, in ascending order.
     history_ms: VecDeque<i64>,
     lead_ms: i64,
 }
@@ -221,16 +221,18 @@ impl Level {
 impl TenantClock {
     /// Returns the time at which a record counts if it is late: its tenant has passed its timestamp.
     fn late_time_ms(&mut self, time_ms: i64, timestamp_ms: i64) -> Option<i64> {
-        while self.history_ms.pop_front_if(|it| *it < time_ms).is_some() {}
-        let last_ms = self.history_ms.back().copied().unwrap_or(time_ms);
-        // A few fast timestamps are far ahead and close together. Right ones cover the time in between.
+        while self.history_ms.get(1).is_some_and(|it| *it < time_ms) {
+            self.history_ms.pop_front();
+        }
+        let last_ms = self.history_ms.back().map_or(0, |it| *it).max(time_ms);
+        // A few fast timestamps follow a jump, and are close together. Right ones cover more time than they have skipped.
         let from_ms = timestamp_ms + MAX_SKEW_MS;
-        let is_passed = |first_ms: &i64| last_ms - first_ms > first_ms - from_ms;
+        let ahead = self.until(from_ms);
+        let before = ahead.checked_sub(1).and_then(|it| self.history_ms.get(it));
+        let before_ms = before.copied().unwrap_or(from_ms);
+        let is_passed = |first_ms: &i64| last_ms - first_ms > first_ms - before_ms;
         let is_late = timestamp_ms <= (time_ms - MAX_SKEW_MS).max(0)
-            || self
-                .history_ms
-                .get(self.until(from_ms))
-                .is_some_and(is_passed);
+            || self.history_ms.get(ahead).is_some_and(is_passed);
         is_late.then_some(last_ms)
     }
 
