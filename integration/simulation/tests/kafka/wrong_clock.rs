@@ -72,7 +72,8 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<(), String> {
         reader.cut_from = 0..0;
         reader.connects_ms = cluster.now_ms + random.random_range(0..3_000);
     }
-    cluster.run(200);
+    // With the smallest queues, readers catch up at only twice the real time.
+    cluster.run(300);
     let (clock, partitions) = (
         cluster.kafka.wrong_clock.take(),
         cluster.kafka.partitions.clone(),
@@ -80,7 +81,7 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<(), String> {
     cluster.run(10);
     cluster.kafka.is_sending = false;
     cluster.run(15);
-    let max_delay_ms = seconds * 1_000 + if trouble == 0 { 20_000 } else { 80_000 };
+    let max_delay_ms = seconds * 1_000 + if trouble == 0 { 30_000 } else { 80_000 };
     let checked = (1..TENANTS).try_for_each(|it| cluster.check_samples(it, None, max_delay_ms));
     // The last records of a fast clock wait for their time.
     cluster.run(120);
@@ -94,7 +95,9 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<(), String> {
 
 #[test]
 fn forall_wrong_clocks_other_tenants_have_all_their_samples_and_right_ones() {
+    // With these two, tenants are just behind the pass of a fast clock.
     let seeds = fixtures::simulation_seeds(0..50).unwrap();
+    let seeds = seeds.chain([130_741_457, 130_741_537]);
     let failed = seeds.filter_map(|seed| Some((seed, run(seed, None).err()?)));
     assert_eq!(failed.collect::<Vec<_>>(), []);
 }

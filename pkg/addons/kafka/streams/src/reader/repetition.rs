@@ -16,6 +16,10 @@ const TURN: Duration = Duration::from_secs(2);
 /// The largest distance between tenants that share a pass, in milliseconds of the stream's time.
 const MAX_DISTANCE_MS: i64 = 60_000;
 
+/// How much later the records of a tenant may count if it joins a pass, in milliseconds. The pass may have begun at the
+/// time of a fast clock.
+const MAX_SHIFT_MS: i64 = 1_000;
+
 #[derive(Debug)]
 pub(super) struct Pass {
     pub(super) repetition: Repetition,
@@ -133,10 +137,11 @@ impl Stream {
         let Some(is_for_floods) = self.pass.as_ref().map(|pass| pass.is_for_floods) else {
             return;
         };
-        let cursor = self.repeat.place();
+        let (cursor, shared_ms) = (self.repeat.place(), self.repeat.timekeeper.shared_ms());
         // Tenants whose windows will move soon would otherwise need a pass for each window.
         for behind in self.waiting(|feed| !feed.is_blocked(now) && !feed.is_stalled(now)) {
             let is_near = behind.from.position >= cursor.position
+                && behind.from.time_ms >= shared_ms - MAX_SHIFT_MS
                 && is_within_reach(behind.from.time_ms - cursor.time_ms);
             if is_near && behind.is_flooding == is_for_floods {
                 behind.waits_since = None;
