@@ -320,7 +320,6 @@ impl Cluster {
         self.wait_between(14_000..18_000);
         // If a tenant's home and copy are both on the smaller side, its counts since the split wait on this volume.
         let is_waiting = !self.spill_files(&[mover]).is_empty();
-        println!(self.homes_of_small_tenant());
         self.crash(mover, if is_waiting { split_ms } else { self.now_ms });
         std::fs::remove_dir_all(&self.nodes[mover].directory).unwrap();
         if self.options.bug == Some(Bug::OverlooksLostVolume) {
