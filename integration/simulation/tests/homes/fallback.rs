@@ -320,6 +320,36 @@ fn tenant_that_is_switched_off_or_scraped_waits_for_the_majority() {
 }
 
 #[test]
+fn generator_announces_its_scraper_as_soon_as_its_quorum_returns() {
+    let mut outage = Outage::begin(|_| ());
+    let cluster = &mut outage.cluster;
+    cluster.heal(&[1, 2, 3]);
+    cluster.start(DISTRIBUTORS[1]);
+    cluster.wait(5_000);
+    let (tenant, other) = (cluster.tenants[0].clone(), cluster.tenants[1].clone());
+    let scrape = |cluster: &Cluster| {
+        let generator = cluster.nodes[3].accepting().unwrap().generator();
+        generator.note_scraper(&tenant);
+    };
+    cluster.split(&[3]);
+    // This notice reaches nobody.
+    scrape(cluster);
+    cluster.wait(45_000);
+    cluster.heal(&[1, 2, 3, DISTRIBUTORS[1]]);
+    cluster.wait(15_000);
+    scrape(cluster);
+    cluster.wait(1_000);
+    let before = cluster.destination.fallback.spans(Some(&other));
+    cluster.split(&[2, DISTRIBUTORS[1]]);
+    cluster.entries = vec![0, DISTRIBUTORS[1]];
+    cluster.wait(45_000);
+    let fallback = &cluster.destination.fallback;
+    assert_eq!(fallback.spans(Some(&tenant)), 0);
+    assert!(fallback.spans(Some(&other)) > before);
+    outage.end();
+}
+
+#[test]
 fn scraped_tenant_waits_on_a_generator_that_no_scrape_has_reached() {
     // The small tenant gets its first spans there during the split. The large one has been its helper.
     for scraped in 0..2 {

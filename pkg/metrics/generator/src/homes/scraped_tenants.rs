@@ -69,8 +69,11 @@ impl Homes {
 
     /// Renews all notices after an outage, because the quorum can be lost again before the next ones arrive.
     pub(super) fn renew_scrapers(&self) {
-        let (now_ms, scraped) = (self.wall_ms(), &mut *self.state.scraped.0.lock());
-        scraped.values_mut().for_each(|noted_ms| *noted_ms = now_ms);
+        // A later time would hold back this generator's own next notice.
+        let renewed_ms = self.wall_ms() - NOTICE_INTERVAL_MS as i64;
+        for noted_ms in self.state.scraped.0.lock().values_mut() {
+            *noted_ms = renewed_ms.max(*noted_ms);
+        }
     }
 
     fn wall_ms(&self) -> i64 {
