@@ -326,7 +326,8 @@ fn generator_announces_its_scraper_as_soon_as_its_quorum_returns() {
     cluster.heal(&[1, 2, 3]);
     cluster.start(DISTRIBUTORS[1]);
     cluster.wait(5_000);
-    let (tenant, other) = (cluster.tenants[0].clone(), cluster.tenants[1].clone());
+    // A generator ignores scrapes of tenants that it lacks, and all have the large one.
+    let (tenant, other) = (cluster.tenants[1].clone(), cluster.tenants[0].clone());
     let scrape = |cluster: &Cluster| {
         let generator = cluster.nodes[3].accepting().unwrap().generator();
         generator.note_scraper(&tenant);
