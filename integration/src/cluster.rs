@@ -183,12 +183,20 @@ impl Node {
     ///
     /// If the ledger does not add up, or it ends otherwise or not at all.
     pub async fn stop(&mut self) -> anyhow::Result<String> {
+        self.wait_for_ledger().await?;
+        self.end().await
+    }
+
+    async fn wait_for_ledger(&self) -> anyhow::Result<()> {
         let passed = Mutex::default();
         eventually("the ledger to add up", || async {
             let metrics = self.metrics().await?;
             Ledger::check_node(&metrics, &mut passed.lock())
         })
-        .await?;
+        .await
+    }
+
+    async fn end(&mut self) -> anyhow::Result<String> {
         let mut process = self.process.take().context("no process")?;
         let begin = Instant::now();
         let status = process.stop().await?;
@@ -210,8 +218,10 @@ impl Node {
     ///
     /// As [`stop`](Self::stop) and [`ready`](Self::ready), and when it takes 15 seconds to end.
     pub async fn restart(&mut self) -> anyhow::Result<()> {
+        // Under load, a scrape without a push in flight can take long to come. That is no part of the stop.
+        self.wait_for_ledger().await?;
         let begin = Instant::now();
-        self.stop().await?;
+        self.end().await?;
         let took = begin.elapsed();
         ensure!(
             took < MAX_STOP_DURATION,
