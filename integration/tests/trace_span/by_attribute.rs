@@ -65,5 +65,6 @@ async fn tenant_learns_where_spans_go_but_not_the_settings_of_others() -> anyhow
     let text = spanmillctl(&spanmill, "of-shop", "missing web").await?;
     let want = "the resource attribute team must be shop. Spans without it go to unassigned.";
     ensure!(text.contains(want), "{text}");
+    ensure!(text.contains("credential allows this tenant"), "{text}");
     spanmill.stop().await.map(drop)
 }

@@ -82,6 +82,6 @@ fn by_attribute(frame: &Frame, response: &MissingServiceResponse, source: &Tenan
             Some(tenant) => { "go to " code { (tenant) } ". " },
             None => "are discarded. ",
         }
-        "The Collector logs discarded spans as a partial success. "
+        "The Collector's credential must allow this tenant. The Collector logs discarded spans as a partial success. "
     }
 }
