@@ -23,6 +23,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 ROUNDS = 15
 SPANS_OF_A_RUN = 100_000
 SPANS_OF_A_TENANT = 20
+UNSET_TRACE_ID = b"#" * 16
 
 
 def part(tenant):
@@ -33,11 +34,17 @@ def part(tenant):
         resource.resource.attributes.add(key=key).value.string_value = value
     spans = resource.scope_spans.add().spans
     for number in range(SPANS_OF_A_TENANT):
-        span = spans.add(trace_id=os.urandom(16), span_id=os.urandom(8), name=f"GET /{number % 5}", kind=2)
+        span = spans.add(trace_id=UNSET_TRACE_ID, span_id=os.urandom(8), name=f"GET /{number % 5}", kind=2)
         span.start_time_unix_nano, span.end_time_unix_nano = now - 5_000_000, now
         for key in range(10):
             span.attributes.add(key=f"attribute.{key}").value.string_value = "a value of usual length"
     return request.SerializeToString()
+
+
+def with_new_traces(body):
+    """Sets the trace ids. spanmill would skip a repeated request as a retry."""
+    first, *others = body.split(UNSET_TRACE_ID)
+    return first + b"".join(os.urandom(16) + other for other in others)
 
 
 @contextmanager
@@ -79,7 +86,7 @@ def cpu_time(spanmill, requests):
     start = time.clock_gettime_ns(clock)
     for tenant, body in requests:
         headers = {"Content-Type": "application/x-protobuf"} | ({"X-Scope-OrgID": tenant} if tenant else {})
-        connection.request("POST", "/v1/traces", body, headers)
+        connection.request("POST", "/v1/traces", with_new_traces(body), headers)
         response = connection.getresponse()
         # A partial success would have a body.
         equal((response.status, response.read()), (200, b""))
