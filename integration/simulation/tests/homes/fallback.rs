@@ -333,9 +333,11 @@ fn generator_announces_its_scraper_as_soon_as_its_quorum_returns() {
         generator.note_scraper(&tenant);
     };
     cluster.split(&[3]);
-    // This notice reaches nobody.
-    scrape(cluster);
-    cluster.wait(45_000);
+    // These notices reach nobody.
+    for wait_ms in [45_000, 4_000] {
+        scrape(cluster);
+        cluster.wait(wait_ms);
+    }
     cluster.heal(&[1, 2, 3, DISTRIBUTORS[1]]);
     cluster.wait(15_000);
     scrape(cluster);

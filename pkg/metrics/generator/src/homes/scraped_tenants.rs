@@ -72,7 +72,7 @@ impl Homes {
         // A later time would hold back this generator's own next notice.
         let renewed_ms = self.wall_ms() - NOTICE_INTERVAL_MS as i64;
         for noted_ms in self.state.scraped.0.lock().values_mut() {
-            *noted_ms = renewed_ms.max(*noted_ms);
+            *noted_ms = renewed_ms;
         }
     }
 
