@@ -311,8 +311,7 @@ impl Homes {
         }
         let is_refused = response.as_ref().is_err_and(|failure| failure.is_refused);
         let response = HomeAnswers::decode(response.unwrap_or_default()).unwrap_or_default();
-        // The answers come first in `zip`, so that it takes no ticket without an answer. The remaining tickets fail
-        // below.
+        // The answers come first in `zip`, so that it takes no ticket without an answer. The others fail below.
         for (answer, (tenant, ticket)) in response.answers.into_iter().zip(&mut tickets) {
             // Nothing waits for this answer, and a large tenant's lock would delay the others of the call.
             if ticket == Ticket::None {
