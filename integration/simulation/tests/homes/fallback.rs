@@ -333,7 +333,7 @@ fn generator_announces_its_scraper_as_soon_as_its_quorum_returns() {
         generator.note_scraper(&tenant);
     };
     cluster.split(&[3]);
-    // These notices reach nobody.
+    // The network partition drops the `scraped` requests that these scrapes cause.
     for wait_ms in [45_000, 4_000] {
         scrape(cluster);
         cluster.wait(wait_ms);
