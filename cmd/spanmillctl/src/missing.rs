@@ -87,7 +87,7 @@ fn text(result: &MissingServiceResponse) -> String {
         let _ = writeln!(
             text,
             "From a shared Collector, the resource attribute {attributes} must be {}. Spans without it {others}.\n\
-             If it is right, check that the Collector's credential allows this tenant. \
+             If the attribute is right, check that the Collector's credential allows this tenant. \
              The distributors' warning `spans not admitted` names the reason.",
             result.tenant
         );
