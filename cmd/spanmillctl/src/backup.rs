@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -15,7 +16,7 @@ use reqwest::Method;
 use serde::de::DeserializeOwned;
 use tenant_store::{Losses, backup_file};
 
-use crate::api_client::{ApiClient, Request, for_each, path};
+use crate::api_client::{ApiClient, Request, for_each, is_damaged_record, path};
 use crate::overrides::{plans, some_of};
 use crate::text_table::{printable, progress};
 
@@ -26,6 +27,9 @@ const TENANT: &str = "tenant/";
 
 /// The start of the name of a plan's part. Deleted plans have one, too.
 const PLAN: &str = "plan/";
+
+/// The extension that an export adds to the name of its file if some records cannot be read.
+const INCOMPLETE: &str = "incomplete";
 
 /// Added to the usual timeout, because a listing or a deletion can take a minute.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(90);
@@ -98,10 +102,15 @@ struct Restored<'a> {
     is_same_customer: bool,
 }
 
-/// Runs the command and returns the text to print.
-pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<String> {
+/// The names of the parts whose stored record the server cannot read.
+type Damaged = Vec<String>;
+
+/// Runs the command, and returns the text to print and the exit code.
+pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<(String, ExitCode)> {
     match &args.command {
-        Command::Export { file, force } => export(file, *force, client).await,
+        Command::Export { file, force } => {
+            Ok((export(file, *force, client).await?, ExitCode::SUCCESS))
+        }
         Command::Import {
             file,
             dry_run,
@@ -132,6 +141,42 @@ pub(crate) async fn run(args: &Args, client: &ApiClient) -> anyhow::Result<Strin
 }
 
 async fn export(file: &Path, is_forced: bool, client: &ApiClient) -> anyhow::Result<String> {
+    // It is read first, so that the new parts have all changes that another export has written to it.
+    let earlier = read_earlier(file, is_forced)?;
+    let (parts, damaged) = export_parts(client).await.context("no backup is written")?;
+    if damaged.is_empty() {
+        return write(file, &earlier, parts);
+    }
+    // Another name tells a later restore that parts are missing, and keeps the last complete backup.
+    let other = file.with_added_extension(INCOMPLETE);
+    let problem = format!(
+        "{} is not written, because these records cannot be read: {}",
+        file.display(),
+        printable(&some_of(&damaged))
+    );
+    write_incomplete(&other, parts, &damaged, is_forced).context(problem.clone())?;
+    bail!("{problem}. All other parts are in {}", other.display())
+}
+
+/// Writes the parts that could be read. The file keeps its earlier version of the others, which may be the only one.
+fn write_incomplete(
+    file: &Path,
+    mut parts: Vec<BackupPart>,
+    damaged: &[String],
+    is_forced: bool,
+) -> anyhow::Result<()> {
+    let earlier = read_earlier(file, is_forced)?;
+    parts.extend(
+        earlier
+            .iter()
+            .filter(|it| damaged.contains(&it.name))
+            .cloned(),
+    );
+    write(file, &earlier, parts).map(drop)
+}
+
+/// Returns the parts that an export to a file must not lose. Rejects a file that it must not replace.
+fn read_earlier(file: &Path, is_forced: bool) -> anyhow::Result<Vec<BackupPart>> {
     // The final rename would replace a device or a link such as /dev/stdout.
     let is_other = file == Path::new("-") || file.symlink_metadata().is_ok_and(|it| !it.is_file());
     ensure!(
@@ -139,17 +184,19 @@ async fn export(file: &Path, is_forced: bool, client: &ApiClient) -> anyhow::Res
         "{} is not a regular file; name one, such as spanmill.backup",
         file.display()
     );
-    // It is read first, so that the new parts have all changes that another export has written to it.
-    let earlier = match is_backup(file)? && !is_forced {
+    match is_backup(file)? && !is_forced {
         true => read(file).with_context(|| {
             format!(
                 "cannot tell which tenants {} has, so it is kept; name another file, or add --force",
                 file.display()
             )
-        })?,
-        false => Vec::new(),
-    };
-    let parts = export_parts(client).await.context("no backup is written")?;
+        }),
+        false => Ok(Vec::new()),
+    }
+}
+
+/// Replaces a file that has the parts `earlier`, and returns the text to print.
+fn write(file: &Path, earlier: &[BackupPart], parts: Vec<BackupPart>) -> anyhow::Result<String> {
     let count = |prefix| {
         parts
             .iter()
@@ -157,7 +204,7 @@ async fn export(file: &Path, is_forced: bool, client: &ApiClient) -> anyhow::Res
             .count()
     };
     let (tenants, plans) = (count(TENANT), count(PLAN));
-    check_nothing_is_lost(file, &earlier, &parts)?;
+    check_nothing_is_lost(file, earlier, &parts)?;
     Replacement::of(&std::path::absolute(file)?)
         .private()
         .write(backup_file::encode(parts).as_bytes())
@@ -173,7 +220,7 @@ async fn export(file: &Path, is_forced: bool, client: &ApiClient) -> anyhow::Res
 }
 
 /// Reads all parts. They are no snapshot, so a tenant could have a plan that they lack if plans come or go meanwhile.
-async fn export_parts(client: &ApiClient) -> anyhow::Result<Vec<BackupPart>> {
+async fn export_parts(client: &ApiClient) -> anyhow::Result<(Vec<BackupPart>, Damaged)> {
     let created_plans = async || {
         let plans = plans::list(client).await?.unwrap_or_default().plans;
         let created = plans.into_iter().filter(|it| it.in_api);
@@ -184,7 +231,7 @@ async fn export_parts(client: &ApiClient) -> anyhow::Result<Vec<BackupPart>> {
         let request = Request::operator("/api/v1/backup").extra_timeout(EXTRA_TIMEOUT);
         let names = client.send(&request).await?.parse::<BackupIndex>()?.parts;
         let request = |name: &String| Ok(Request::operator(&path(PART, &[("name", name)])?));
-        let parts = send_all(client, "Exported", &names, String::as_str, request).await?;
+        let parts = send_all(client, "Exported", &names, String::as_str, true, request).await?;
         if created_plans().await? == before {
             return Ok(parts);
         }
@@ -254,7 +301,7 @@ async fn import(
     is_dry_run: bool,
     skips_invalid: bool,
     client: &ApiClient,
-) -> anyhow::Result<String> {
+) -> anyhow::Result<(String, ExitCode)> {
     let mut parts = read(file)?;
     // A plan can be deleted after the check. Nodes that know no plans would reject this parameter.
     let requires_valid = !skips_invalid && parts.iter().any(|it| it.name.starts_with(PLAN));
@@ -269,21 +316,33 @@ async fn import(
         );
     }
     parts.sort_by_key(|part| !part.name.starts_with(PLAN));
-    let (plans, others) = parts.split_at(parts.partition_point(|part| part.name.starts_with(PLAN)));
+    let send_or_skip =
+        async |verb: &str, parts: &[BackupPart], dry_run: bool, skips_damaged: bool| {
+            let mut query = vec![("dry_run", if dry_run { "true" } else { "false" })];
+            query.extend((requires_valid && !dry_run).then_some(("require_valid", "true")));
+            if let Some(restored) = restored {
+                query.push(("restore_tenant", restored.tenant.as_str()));
+                query.extend(
+                    restored
+                        .is_same_customer
+                        .then_some(("same_customer", "true")),
+                );
+            }
+            let request = |part: &BackupPart| {
+                Request::operator(&path(PART, &query)?).json(Method::POST, part)
+            };
+            send_all::<_, ImportResponse>(
+                client,
+                verb,
+                parts,
+                |part| &part.name,
+                skips_damaged,
+                request,
+            )
+            .await
+        };
     let send = async |verb: &str, parts: &[BackupPart], dry_run: bool| {
-        let mut query = vec![("dry_run", if dry_run { "true" } else { "false" })];
-        query.extend((requires_valid && !dry_run).then_some(("require_valid", "true")));
-        if let Some(restored) = restored {
-            query.push(("restore_tenant", restored.tenant.as_str()));
-            query.extend(
-                restored
-                    .is_same_customer
-                    .then_some(("same_customer", "true")),
-            );
-        }
-        let request =
-            |part: &BackupPart| Request::operator(&path(PART, &query)?).json(Method::POST, part);
-        send_all::<_, ImportResponse>(client, verb, parts, |part| &part.name, request).await
+        anyhow::Ok(send_or_skip(verb, parts, dry_run, false).await?.0)
     };
     let reject_invalid = |parts: &[BackupPart], results: &[ImportResponse], outcome: &str| {
         if skips_invalid {
@@ -301,9 +360,11 @@ async fn import(
         );
         Ok(())
     };
-    let mut results = send("Checked", &parts, true)
+    let (mut results, damaged) = send_or_skip("Checked", &parts, true, restored.is_none())
         .await
         .context("nothing is imported")?;
+    parts.retain(|part| !damaged.contains(&part.name));
+    let (plans, others) = parts.split_at(parts.partition_point(|part| part.name.starts_with(PLAN)));
     let needs_plans = excuse_coming_plans(plans, &mut results);
     reject_invalid(&parts, &results, "nothing is imported")?;
     if !is_dry_run {
@@ -333,7 +394,10 @@ async fn import(
         }
     }
     if let Some(Restored { tenant, .. }) = restored {
-        return Ok(text + &restore_summary(tenant, is_dry_run));
+        return Ok((
+            text + &restore_summary(tenant, is_dry_run),
+            ExitCode::SUCCESS,
+        ));
     }
     let changed = results.iter().filter(|it| it.is_changed).count();
     let verb = if is_dry_run {
@@ -341,10 +405,16 @@ async fn import(
     } else {
         "The import has changed"
     };
-    Ok(format!(
-        "{text}{verb} {changed} of {} parts.\n",
-        parts.len()
-    ))
+    let _ = writeln!(text, "{verb} {changed} of {} parts.", parts.len());
+    if damaged.is_empty() {
+        return Ok((text, ExitCode::SUCCESS));
+    }
+    let _ = writeln!(
+        text,
+        "These parts are left out, because their records in the store cannot be read: {}.",
+        printable(&some_of(&damaged))
+    );
+    Ok((text, ExitCode::FAILURE))
 }
 
 /// Removes from the results of a dry run the problems that the import of `plans` will end. Returns whether there were any.
@@ -381,15 +451,17 @@ fn restore_summary(tenant: &TenantId, is_dry_run: bool) -> String {
     )
 }
 
-/// Sends a request for each part, and returns the responses in the same order.
+/// Sends a request for each part, and returns the responses in the same order. With `skips_damaged`, a tenant or
+/// a plan with a damaged record has no response, and does not stop the others.
 async fn send_all<P, T: DeserializeOwned>(
     client: &ApiClient,
     verb: &str,
     parts: &[P],
     name: fn(&P) -> &str,
+    skips_damaged: bool,
     request: impl Fn(&P) -> anyhow::Result<Request>,
-) -> anyhow::Result<Vec<T>> {
-    let mut responses = Vec::new();
+) -> anyhow::Result<(Vec<T>, Damaged)> {
+    let (mut responses, mut damaged) = (Vec::new(), Damaged::new());
     for batch in parts.chunks(BATCH) {
         let send = async |part: &&P| {
             client
@@ -398,7 +470,15 @@ async fn send_all<P, T: DeserializeOwned>(
                 .parse::<T>()
         };
         for (part, result) in for_each(batch, send).await {
-            responses.push(result.with_context(|| name(part).to_owned())?);
+            let name = name(part);
+            let is_record = name.starts_with(TENANT) || name.starts_with(PLAN);
+            match result {
+                Err(error) if skips_damaged && is_record && is_damaged_record(&error) => {
+                    progress(&format!("{name}: {error:#}"));
+                    damaged.push(name.to_owned());
+                }
+                result => responses.push(result.with_context(|| name.to_owned())?),
+            }
         }
         progress(&format!(
             "{verb} {} of {} parts",
@@ -406,5 +486,5 @@ async fn send_all<P, T: DeserializeOwned>(
             parts.len()
         ));
     }
-    Ok(responses)
+    Ok((responses, damaged))
 }

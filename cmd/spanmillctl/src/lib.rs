@@ -164,7 +164,7 @@ fn run(args: Args) -> anyhow::Result<(String, ExitCode)> {
     let target = args.target(options::variable)?;
     let client = || ApiClient::new(&target);
     let text = match args.command {
-        Command::Backup(args) => block_on(backup::run(&args, &client()?)),
+        Command::Backup(args) => return block_on(backup::run(&args, &client()?)),
         Command::Cardinality(args) => block_on(cardinality::run(&args, &client()?)),
         Command::Changes(args) => block_on(changes::run(&args, &client()?)),
         Command::CheckConfig(args) => check_config::run(&args),

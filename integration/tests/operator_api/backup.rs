@@ -271,6 +271,57 @@ async fn export_keeps_a_backup_after_a_script_has_created_its_tenants_again() ->
 }
 
 #[tokio::test]
+async fn damaged_record_stops_neither_export_nor_import_of_other_tenants() -> anyhow::Result<()> {
+    let (store, directory, mut config) = (tempfile::tempdir()?, tempfile::tempdir()?, config());
+    let empty = Spanmill::builder().config(&config.to_string());
+    config["overrides"]["user_configurable_overrides"]["client"] =
+        json!({"local": {"path": store.path()}});
+    let source = Spanmill::builder().config(&config.to_string());
+    let (source, empty) = tokio::try_join!(source.start(), empty.start())?;
+    let (old, new) = (source.admin(""), empty.admin(""));
+    let file = directory.path().join("backup").display().to_string();
+    let export = format!("backup export {file}");
+    let damage = |tenant: &str| {
+        let key = model::TenantId::parse(tenant)?.directory();
+        anyhow::Ok(fs::write(
+            store.path().join(key).join("operator.json"),
+            "{",
+        )?)
+    };
+    control(&old, "tenant create acme").await?;
+    control(&old, &export).await?;
+    let complete = fs::read(&file)?;
+
+    // The second export cannot read globex, of which only the first one has a copy.
+    for (created, damaged, named) in [
+        ("globex", "acme", "tenant/acme. "),
+        ("hooli", "globex", "tenant/acme, tenant/globex. "),
+    ] {
+        control(&old, &format!("tenant create {created}")).await?;
+        damage(damaged)?;
+        let error = control(&old, &export).await.unwrap_err().to_string();
+        let want = format!("{named}All other parts are in {file}.incomplete");
+        assert!(error.contains(&want), "{error}");
+        assert_eq!(fs::read(&file)?, complete);
+    }
+    for file in [&file, &format!("{file}.incomplete")] {
+        control(&new, &format!("backup import {file} --yes")).await?;
+    }
+    assert_eq!(get(&new, "tenants").await?["total"], 3);
+
+    let [id, _] = issue(&new, "hooli").await?;
+    control(&new, &export).await?;
+    let import = format!("backup import {file} --yes");
+    let error = control(&old, &import).await.unwrap_err().to_string();
+    assert!(
+        error.contains("cannot be read: tenant/acme, tenant/globex."),
+        "{error}"
+    );
+    assert!(control(&old, "tenant tokens hooli").await?.contains(&id));
+    Ok(())
+}
+
+#[tokio::test]
 async fn only_an_explicit_restore_revives_a_deleted_tenant() -> anyhow::Result<()> {
     let (directory, mut config) = (tempfile::tempdir()?, config());
     let [file, plans] =

@@ -39,6 +39,14 @@ pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
         .is_some_and(|rejected| rejected.status == StatusCode::FORBIDDEN)
 }
 
+/// Returns whether the server has found a stored record that it cannot read. A proxy can respond with 500, too.
+pub(crate) fn is_damaged_record(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Rejected>().is_some_and(|rejected| {
+        rejected.status == StatusCode::INTERNAL_SERVER_ERROR
+            && rejected.response.body.contains("the stored record")
+    })
+}
+
 impl Rejected {
     /// Returns whether the router has responded. A handler would give a reason.
     fn is_unknown_path(&self) -> bool {
