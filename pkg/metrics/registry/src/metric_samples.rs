@@ -10,11 +10,13 @@ use crate::slots::Slot;
 use crate::tables::Tables;
 use crate::walk::Walk;
 
-/// The size of one metric in a collection, without overflow series.
+/// The size of one metric in a collection, with its overflow series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MetricSamples {
     /// The number of label sets, including those in which the metric has not appeared yet.
     pub label_sets: u64,
+    /// The number of overflow label sets among them.
+    pub overflow_label_sets: u64,
     /// The number of samples of counters, gauges and classic histograms.
     pub plain: u64,
     /// The number of native buckets with counts.
@@ -34,7 +36,7 @@ impl MetricSamples {
             while let Some((table, numbers)) = walk.next_slots() {
                 for column in table.schema.columns() {
                     let metric = metrics.entry(column.metric.name.clone()).or_default();
-                    for slot in table.counted(numbers.clone()) {
+                    for slot in table.in_use(numbers.clone()) {
                         metric.add(slot, column);
                     }
                 }
@@ -44,7 +46,11 @@ impl MetricSamples {
     }
 
     fn add(&mut self, slot: Slot<'_>, column: &Column) {
+        if slot.head.omits(column) {
+            return;
+        }
         self.label_sets += 1;
+        self.overflow_label_sets += u64::from(slot.head.is_overflow);
         if column.is_absent(slot.row()) {
             return;
         }

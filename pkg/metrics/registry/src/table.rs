@@ -319,11 +319,16 @@ impl Table {
 
     /// Returns the slots of a range that count against the limits on series, without overflow slots.
     pub(crate) fn counted(&self, numbers: Range<u32>) -> impl Iterator<Item = Slot<'_>> {
+        self.in_use(numbers).filter(|slot| !slot.head.is_overflow)
+    }
+
+    /// Returns the slots of a range whose series continue in this table.
+    pub(crate) fn in_use(&self, numbers: Range<u32>) -> impl Iterator<Item = Slot<'_>> {
         let slots = self
             .slots
             .range(numbers)
             .filter(|_| self.successor.is_none());
-        slots.filter(|slot| slot.head.is_in_use() && !slot.head.is_overflow)
+        slots.filter(|slot| slot.head.is_in_use())
     }
 
     /// Counts the values of all label sets against the limit on label values.

@@ -164,7 +164,7 @@ pub struct SeriesEstimate {
     /// They end when the tenant exceeds the limit, and are not included in `metrics`.
     #[serde(default)]
     pub ending_at_limit: u64,
-    /// The billed samples now, without overflow series; absent if a node of an earlier version has the series.
+    /// The billed samples now, with overflow series; absent if a node of an earlier version has the series.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bill: Option<Bill>,
     /// The billed samples after the change, if no limit applied.

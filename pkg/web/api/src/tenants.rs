@@ -251,7 +251,7 @@ pub struct CardinalityResponse {
     pub series: u64,
     /// The exact number of their label sets.
     pub label_sets: u64,
-    /// The billed samples of these series; absent if a node of an earlier version has them.
+    /// The billed samples of these series and of overflow series; absent if a node of an earlier version has them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bill: Option<Bill>,
     /// The changes that would save most of them, the largest first.

@@ -525,6 +525,25 @@ proptest! {
         }
         prop_assert!(registry.stats().active.series <= 2 * room);
     }
+
+    /// forall pushes under a limit: the estimate for the bill has each series of a collection, also overflow series.
+    #[test]
+    fn samples_of_the_metrics_are_those_of_a_collection(
+        pushes in prop::collection::vec("[a-z]", 1..200), room in 2_u64..100
+    ) {
+        let (registry, table) = registry(room);
+        for value in &pushes {
+            push(&registry, &table, 1, &[(value, value, 0.5)]);
+        }
+        let written = collect(&registry, 2);
+        for (name, samples) in registry.metric_samples(2) {
+            let series = Vec::from_iter(written.values().into_keys().filter(|id| id.starts_with(&name)));
+            prop_assert_eq!(samples.plain, series.len() as u64, "{}", name);
+            let is_first = |id: &&&str| id.contains("_total{") || id.contains("_count{");
+            let overflow = series.iter().filter(is_first).filter(|id| id.contains("overflow"));
+            prop_assert_eq!(samples.overflow_label_sets, overflow.count() as u64, "{}", name);
+        }
+    }
 }
 
 #[test]
