@@ -117,6 +117,7 @@ async fn commands_work_with_either_listener_and_with_a_prefix() -> anyhow::Resul
         .await?;
         fails(url, "own", "overrides rollback", "403").await?;
         fails(url, "wrong", "status", "SPANMILL_TOKEN").await?;
+        fails(url, "wrong", "tenants", "credential: set SPANMILL_TOKEN").await?;
     }
     fails(&api, "own", "trace 1", "no span").await?;
     fails(

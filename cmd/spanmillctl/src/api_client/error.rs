@@ -87,6 +87,11 @@ impl fmt::Display for Rejected {
                 "{server} does not know an option of this command, so it is probably older. Upgrade the server, or \
                  leave out the option ({body})"
             )
+        } else if self.status == StatusCode::UNAUTHORIZED && self.route == Route::Operator {
+            write!(
+                out,
+                "{server} requires a valid credential: set {TOKEN} to a bearer token ({body})"
+            )
         } else if self.status == StatusCode::UNAUTHORIZED {
             write!(
                 out,
