@@ -15,8 +15,6 @@ use crate::walk::Walk;
 pub struct MetricSamples {
     /// The number of label sets, including those in which the metric has not appeared yet.
     pub label_sets: u64,
-    /// The number of overflow label sets among them.
-    pub overflow_label_sets: u64,
     /// The number of samples of counters, gauges and classic histograms.
     pub plain: u64,
     /// The number of native buckets with counts.
@@ -50,7 +48,6 @@ impl MetricSamples {
             return;
         }
         self.label_sets += 1;
-        self.overflow_label_sets += u64::from(slot.head.is_overflow);
         if column.is_absent(slot.row()) {
             return;
         }

@@ -537,11 +537,8 @@ proptest! {
         }
         let written = collect(&registry, 2);
         for (name, samples) in registry.metric_samples(2) {
-            let series = Vec::from_iter(written.values().into_keys().filter(|id| id.starts_with(&name)));
-            prop_assert_eq!(samples.plain, series.len() as u64, "{}", name);
-            let is_first = |id: &&&str| id.contains("_total{") || id.contains("_count{");
-            let overflow = series.iter().filter(is_first).filter(|id| id.contains("overflow"));
-            prop_assert_eq!(samples.overflow_label_sets, overflow.count() as u64, "{}", name);
+            let series = written.values().into_keys().filter(|id| id.starts_with(&name)).count();
+            prop_assert_eq!(samples.plain, series as u64, "{}", name);
         }
     }
 }

@@ -30,7 +30,6 @@ pub(crate) struct Samples(BTreeMap<String, Size>);
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Size {
     label_sets: f64,
-    overflow_label_sets: f64,
     plain: f64,
     buckets: f64,
     octaves: Option<f64>,
@@ -74,7 +73,6 @@ impl From<BTreeMap<String, MetricSamples>> for Samples {
     fn from(metrics: BTreeMap<String, MetricSamples>) -> Self {
         let size = |it: MetricSamples| Size {
             label_sets: it.label_sets as f64,
-            overflow_label_sets: it.overflow_label_sets as f64,
             plain: it.plain as f64,
             buckets: it.buckets as f64,
             octaves: it.octaves.map(|octaves| octaves as f64),
@@ -94,7 +92,6 @@ impl Samples {
         for (name, size) in other.0 {
             let sum = self.0.entry(name).or_default();
             sum.label_sets += size.label_sets;
-            sum.overflow_label_sets += size.overflow_label_sets;
             sum.plain += size.plain;
             sum.buckets += size.buckets;
             if let Some(octaves) = size.octaves {
@@ -127,9 +124,7 @@ impl Samples {
                 Some(live) => live,
                 None => tried?,
             };
-            // Surveys leave out overflow series, but their spans cost samples after the change, too.
-            let overflow = self.0.get(&name).map_or(0.0, |it| it.overflow_label_sets);
-            Some((name, size.times(label_sets as f64 + overflow)))
+            Some((name, size.times(label_sets as f64)))
         });
         Self(sizes.collect())
     }
@@ -215,7 +210,6 @@ impl Size {
     fn times(self, factor: f64) -> Self {
         Self {
             label_sets: self.label_sets * factor,
-            overflow_label_sets: self.overflow_label_sets * factor,
             plain: self.plain * factor,
             buckets: self.buckets * factor,
             octaves: self.octaves.map(|octaves| octaves * factor),
@@ -282,7 +276,6 @@ mod tests {
     fn histograms(plain: u64, buckets: u64) -> Samples {
         let metric = MetricSamples {
             label_sets: 10,
-            overflow_label_sets: 0,
             plain: 10 * plain,
             buckets: 10 * buckets,
             octaves: Some(40),
@@ -326,23 +319,6 @@ mod tests {
             let after = live.after_change(&Samples::default(), label_sets, configs);
             assert_eq!(after.bill(configs[1]).per_minute, 4 * want);
         }
-    }
-
-    #[test]
-    fn change_that_keeps_the_series_keeps_the_bill_of_overflow_series() {
-        let counter = MetricSamples {
-            label_sets: 10,
-            overflow_label_sets: 3,
-            plain: 10,
-            ..MetricSamples::default()
-        };
-        let live = Samples::from(BTreeMap::from([("calls".to_owned(), counter)]));
-        let (config, surveyed) = (TenantConfig::default(), [("calls".to_owned(), 7)].into());
-        let after = live.after_change(&Samples::default(), surveyed, [&config, &config]);
-        assert_eq!(
-            [live, after].map(|it| it.bill(&config).per_minute),
-            [40, 40]
-        );
     }
 
     #[test]
