@@ -46,7 +46,7 @@ fail() { # WHAT LOG
 cd "$directory"
 "$binaries/spanmill" --config.file="$demo/spanmill.yaml" >spanmill.out 2>spanmill.log &
 spanmill=$!
-until grep -q '^ready$' spanmill.out; do
+until grep -qs '^ready$' spanmill.out; do
   if ! kill -0 "$spanmill" 2>/dev/null; then
     # Shows only the reason, without the log before it. Usually another process uses one of the ports.
     grep '^spanmill: ' spanmill.log >reason || cp spanmill.log reason
