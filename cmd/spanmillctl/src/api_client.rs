@@ -21,7 +21,7 @@ mod error;
 mod request;
 
 pub(crate) use self::error::{
-    is_damaged_record, is_forbidden, is_misdirected, is_not_found, is_unknown_path,
+    is_conflict, is_damaged_record, is_forbidden, is_misdirected, is_not_found, is_unknown_path,
 };
 pub(crate) use self::request::{Request, Response, path};
 

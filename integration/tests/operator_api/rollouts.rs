@@ -105,6 +105,27 @@ pub(super) async fn fails(url: &str, arguments: &str, part: &str) {
 }
 
 #[tokio::test]
+async fn name_of_another_change_is_rejected_whichever_tenant_it_would_alter() -> anyhow::Result<()>
+{
+    let (spanmill, _file) = start().await?;
+    let url = spanmill.admin("");
+    let tenants = ["t0", "t1", "t2"];
+    for tenant in tenants {
+        control(&url, &format!("tenant create {tenant}")).await?;
+    }
+    for tenant in tenants {
+        let limit = "metrics_generator.max_active_series";
+        control(&url, &format!("overrides set {limit}=7 --tenant {tenant}")).await?;
+        let unset = format!("overrides unset --name of-{tenant} --all-tenants --watch 0s --yes");
+        control(&url, &format!("{unset} {DIMENSIONS}")).await?;
+        let message = "has this name and other settings";
+        fails(&url, &format!("{unset} {limit}"), message).await;
+        control(&url, &format!("overrides unset {limit} --tenant {tenant}")).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn harmful_change_stops_after_the_first_wave_also_when_it_is_repeated() -> anyhow::Result<()>
 {
     let (spanmill, _file) = start().await?;

@@ -39,6 +39,13 @@ pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
         .is_some_and(|rejected| rejected.status == StatusCode::FORBIDDEN)
 }
 
+/// Returns whether the server has responded with 409.
+pub(crate) fn is_conflict(error: &anyhow::Error) -> bool {
+    error
+        .downcast_ref::<Rejected>()
+        .is_some_and(|rejected| rejected.status == StatusCode::CONFLICT)
+}
+
 /// Returns whether the server has found a stored record that it cannot read. A proxy can respond with 500, too.
 pub(crate) fn is_damaged_record(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Rejected>().is_some_and(|rejected| {

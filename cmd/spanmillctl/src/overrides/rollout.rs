@@ -17,7 +17,7 @@ use super::later_changes::{self, LaterChanges, author_of};
 use super::report::{BATCH, Report, some_of};
 use super::selection::{Listing, Selection};
 use super::symptoms::Symptoms;
-use crate::api_client::{ApiClient, Request};
+use crate::api_client::{ApiClient, Request, for_each, is_conflict};
 use crate::text_table::progress;
 
 /// The number of tenants in the first wave.
@@ -185,16 +185,29 @@ impl Rollout<'_> {
                 some_of(&replaced)
             ));
         }
-        if let Some(tenant) = self.changed.keys().next() {
-            // The server rejects this if the name stands for other settings.
-            client
-                .send(&patch(Mode::Validate, tenant, self.change)?)
-                .await?;
-        } else {
-            ensure!(
-                !self.pending.is_empty() || self.report.is_incomplete,
-                "no selected tenant has this plan; \"spanmillctl tenants\" lists their ids and plans"
-            );
+        ensure!(
+            !self.changed.is_empty() || !self.pending.is_empty() || self.report.is_incomplete,
+            "no selected tenant has this plan; \"spanmillctl tenants\" lists their ids and plans"
+        );
+        self.check_name().await
+    }
+
+    /// Fails if the name stands for other settings. All changed tenants are asked, because the server compares
+    /// results, and two changes can have the same result for some tenants.
+    async fn check_name(&mut self) -> anyhow::Result<()> {
+        let (client, change) = (self.client, self.change);
+        let validate = async |tenant: &&&String| {
+            let request = patch(Mode::Validate, tenant, change)?;
+            client.send(&request).await.map(drop)
+        };
+        for batch in Vec::from_iter(self.changed.keys()).chunks(BATCH) {
+            for (tenant, result) in for_each(batch, validate).await {
+                match result {
+                    Err(error) if is_conflict(&error) => return Err(error),
+                    Err(error) => self.report.fail(tenant, &error),
+                    Ok(()) => {}
+                }
+            }
         }
         Ok(())
     }
