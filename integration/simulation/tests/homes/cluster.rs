@@ -119,6 +119,8 @@ pub(super) struct Cluster {
     pub(super) may_lose: u64,
     /// The part of those that a crash loses, which no generator can count.
     pub(super) may_lose_unnoticed: u64,
+    /// The spilled increments that homes have accepted: the home's number, the time and the spans.
+    pub(super) accepted_spills: Vec<(usize, u64, u64)>,
     pub(super) log: Vec<String>,
 }
 
@@ -167,6 +169,7 @@ impl Cluster {
             repeats: false,
             may_lose: 0,
             may_lose_unnoticed: 0,
+            accepted_spills: Vec::new(),
             log: Vec::new(),
         }
     }

@@ -299,6 +299,9 @@ fn without_a_majority_each_span_counts_once_and_soon_whatever_happens() {
 #[test]
 fn majority_that_comes_and_goes_doubles_no_span_whatever_happens() {
     assert_eq!(failed_seeds(Scenario::LongChaos, 7), [0_u64; 0]);
+    // With this seed, a home crashes 75 ms after it has accepted spilled counts.
+    let outcome = simulate(Scenario::LongChaos, 1_049_825_307, None, false);
+    assert!(outcome.violations.is_empty(), "{outcome:#?}");
 }
 
 #[test]

@@ -215,8 +215,12 @@ impl Cluster {
             }
             (Some(process), Exchange::Tenants(call, answer)) => {
                 let homes = process.homes.as_ref().unwrap();
-                *answer = Some(self.answer(homes, call)).filter(|_| returns);
+                let answers = self.answer(homes, call);
                 let message = HomeRequests::decode(&*call.message.concat()).unwrap();
+                if let spans @ 1.. = accepted_spills(&message, &answers) {
+                    self.accepted_spills.push((node.number, self.now_ms, spans));
+                }
+                *answer = Some(answers).filter(|_| returns);
                 self.requests[node.number] += message.requests.len();
                 let sizes = message.requests.iter().map(|request| match &request.kind {
                     Some(Kind::Copy(state)) => state.registry.len(),
@@ -311,4 +315,16 @@ pub(super) fn take_calls(homes: &Homes, now: Instant) -> Vec<Call> {
         homes.give_up(requests, now);
     }
     calls
+}
+
+/// Returns the number of spans that a home has accepted from spill files.
+fn accepted_spills(message: &HomeRequests, answers: &[u8]) -> u64 {
+    let answers = HomeAnswers::decode(answers).unwrap().answers;
+    let accepted = (message.requests.iter().zip(answers))
+        .filter(|(_, answer)| answer.outcome() == HomeOutcome::Accepted);
+    let spans = accepted.map(|(request, _)| match &request.kind {
+        Some(Kind::Increments(counts) | Kind::Relay(counts)) if counts.is_overdue => counts.spans,
+        _ => 0,
+    });
+    spans.sum()
 }
