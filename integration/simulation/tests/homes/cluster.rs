@@ -18,7 +18,7 @@ use super::Bug;
 use super::cpu::Cpu;
 use super::destination::{Destination, Spool};
 use super::fallback::Lack;
-use super::network::{InFlight, Traffic};
+use super::network::{AcceptedSpill, InFlight, Traffic};
 use super::node::{COLLECTION_INTERVAL_MS, DEAD_MS, Node};
 use super::scraper::Scraper;
 use super::topic::Topic;
@@ -119,8 +119,8 @@ pub(super) struct Cluster {
     pub(super) may_lose: u64,
     /// The part of those that a crash loses, which no generator can count.
     pub(super) may_lose_unnoticed: u64,
-    /// The spilled increments that homes have accepted: the home's number, the time and the spans.
-    pub(super) accepted_spills: Vec<(usize, u64, u64)>,
+    /// The spilled increments that homes have accepted, each with the time of its first arrival.
+    pub(super) accepted_spills: BTreeMap<AcceptedSpill, u64>,
     pub(super) log: Vec<String>,
 }
 
@@ -169,7 +169,7 @@ impl Cluster {
             repeats: false,
             may_lose: 0,
             may_lose_unnoticed: 0,
-            accepted_spills: Vec::new(),
+            accepted_spills: BTreeMap::new(),
             log: Vec::new(),
         }
     }

@@ -27,8 +27,8 @@ const CUTS: [(&str, &[Traffic], &[Traffic]); 10] = [
 /// The time that counts take from a helper to a confirmed copy.
 const UNCOPIED_MS: u64 = COLLECTION_INTERVAL_MS + 1_500;
 
-/// How long a home has a helper's spilled counts only in memory (docs/internals/adr/0077-bound-the-loss-of-a-crash.md).
-/// One pass of the writer may remove the home's obsolete file, and the next one saves them.
+/// How long a home usually has a helper's spilled counts only in memory: until the next pass of its writer, or the end
+/// of a round. See docs/internals/adr/0077-bound-the-loss-of-a-crash.md.
 const UNSAVED_MS: u64 = 2 * TICK_MS;
 
 pub(super) const RETURN_MS: u64 = homes::limits::RETURN_TIME.as_millis() as u64;
@@ -394,8 +394,9 @@ impl Cluster {
             let spans = spans_in(UNCOPIED_MS + self.now_ms - since_ms);
             self.may_lose = self.may_lose.saturating_add(spans);
             let spills = self.accepted_spills.iter();
-            let unsaved = spills.filter(|it| it.0 == number && self.now_ms < it.1 + UNSAVED_MS);
-            self.may_lose_unnoticed += spans + unsaved.map(|it| it.2).sum::<u64>();
+            let unsaved = spills
+                .filter(|(it, at_ms)| it.home == number && self.now_ms < **at_ms + UNSAVED_MS);
+            self.may_lose_unnoticed += spans + unsaved.map(|(it, _)| it.spans).sum::<u64>();
         }
     }
 

@@ -42,6 +42,15 @@ pub(super) struct InFlight {
     is_refused: bool,
 }
 
+/// Increments from a helper's spill file that a home has accepted.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct AcceptedSpill {
+    pub(super) home: usize,
+    pub(super) spans: u64,
+    /// The tenant, and the helper with its incarnation and sequence number. A retry has the same ones.
+    id: (String, String, u64, u64),
+}
+
 /// A request, and its answer once that is on its way.
 #[derive(Debug)]
 enum Exchange {
@@ -217,8 +226,8 @@ impl Cluster {
                 let homes = process.homes.as_ref().unwrap();
                 let answers = self.answer(homes, call);
                 let message = HomeRequests::decode(&*call.message.concat()).unwrap();
-                if let spans @ 1.. = accepted_spills(&message, &answers) {
-                    self.accepted_spills.push((node.number, self.now_ms, spans));
+                for spill in accepted_spills(node.number, &message, &answers) {
+                    self.accepted_spills.entry(spill).or_insert(self.now_ms);
                 }
                 *answer = Some(answers).filter(|_| returns);
                 self.requests[node.number] += message.requests.len();
@@ -317,14 +326,23 @@ pub(super) fn take_calls(homes: &Homes, now: Instant) -> Vec<Call> {
     calls
 }
 
-/// Returns the number of spans that a home has accepted from spill files.
-fn accepted_spills(message: &HomeRequests, answers: &[u8]) -> u64 {
+/// Returns the spilled increments that a home has accepted in a call.
+fn accepted_spills(home: usize, message: &HomeRequests, answers: &[u8]) -> Vec<AcceptedSpill> {
     let answers = HomeAnswers::decode(answers).unwrap().answers;
     let accepted = (message.requests.iter().zip(answers))
         .filter(|(_, answer)| answer.outcome() == HomeOutcome::Accepted);
-    let spans = accepted.map(|(request, _)| match &request.kind {
-        Some(Kind::Increments(counts) | Kind::Relay(counts)) if counts.is_overdue => counts.spans,
-        _ => 0,
+    let spills = accepted.filter_map(|(request, _)| match &request.kind {
+        Some(Kind::Increments(it)) if it.is_overdue => Some(AcceptedSpill {
+            home,
+            spans: it.spans,
+            id: (
+                request.tenant.clone(),
+                it.source.clone(),
+                it.incarnation,
+                it.sequence,
+            ),
+        }),
+        _ => None,
     });
-    spans.sum()
+    spills.collect()
 }
