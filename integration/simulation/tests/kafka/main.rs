@@ -195,6 +195,11 @@ fn wrong_clocks_and_late_readers_change_no_count_in_another_log() {
     for seed in [383_215_394, 383_215_640] {
         assert_eq!(run(Trouble::ReplacedLogAndMore, seed, None), Ok(()));
     }
+    // The reader of the mirror takes the fast timestamps for the right ones, and two of them are in a row.
+    assert_eq!(
+        run(Trouble::ReplacedLogAndMore, 1_049_825_340, None),
+        Ok(())
+    );
 }
 
 #[test]

@@ -91,6 +91,9 @@ struct Mark {
     /// The time of the last record. It is lower than the highest timestamp if one clock was fast.
     #[prost(int64, tag = "3")]
     last_ms: i64,
+    /// The periods of [`MAX_SKEW_MS`] that had a timestamp. Bit 0 is the period before that of the highest one.
+    #[prost(fixed64, tag = "4")]
+    periods: u64,
 }
 
 impl Positions {
@@ -316,6 +319,38 @@ impl Entry {
     }
 }
 
+impl Mark {
+    /// Notes the timestamp of the next records.
+    fn note(&mut self, timestamp_ms: i64) {
+        let distance = self.distance(timestamp_ms);
+        if timestamp_ms > self.timestamp_ms {
+            self.periods = self.periods.unbounded_shl(distance);
+            (self.timestamp_ms, self.records) = (timestamp_ms, 0);
+        }
+        // The period of the lower timestamp, whether that is this one or the previous highest.
+        self.periods |= Self::bit(distance);
+    }
+
+    /// Returns whether a record had about this timestamp. It forgets those that are 320 s below the highest one.
+    fn has_had(&self, timestamp_ms: i64) -> bool {
+        let distance = self.distance(timestamp_ms);
+        timestamp_ms <= self.timestamp_ms
+            && (distance == 0 || self.periods & Self::bit(distance) != 0)
+    }
+
+    /// Returns the number of periods between a timestamp and the highest one.
+    fn distance(&self, timestamp_ms: i64) -> u32 {
+        let periods = (timestamp_ms / MAX_SKEW_MS).abs_diff(self.timestamp_ms / MAX_SKEW_MS);
+        periods.try_into().unwrap_or(u32::MAX)
+    }
+
+    fn bit(distance: u32) -> u64 {
+        distance
+            .checked_sub(1)
+            .map_or(0, |it| 1_u64.unbounded_shl(it))
+    }
+}
+
 impl SavedStream {
     fn generation(&self) -> i64 {
         self.origin.map_or(0, |origin| origin.generation)
@@ -345,6 +380,7 @@ impl SavedStream {
             timestamp_ms: self.counted.time_ms,
             records: u64::MAX,
             last_ms: self.counted.time_ms,
+            periods: 0,
         })
     }
 
@@ -362,9 +398,7 @@ impl SavedStream {
         }
         let mark = self.mark.get_or_insert_default();
         let previous_ms = mark.last_ms;
-        if batch.timestamp_ms > mark.timestamp_ms {
-            (mark.timestamp_ms, mark.records) = (batch.timestamp_ms, 0);
-        }
+        mark.note(batch.timestamp_ms);
         let passed = mark.records;
         mark.records += new.len() as u64;
         // This follows a clock that is always fast, but not a single record from the future.
@@ -373,8 +407,11 @@ impl SavedStream {
         let (mark, inherited) = (*mark, self.inherited?);
         // One record from the future must not hide the new records of a topic that was created again. The timestamp
         // alone does not show that a record is new, because the counted ones of a fast clock have high ones, too.
-        let is_later =
-            |time_ms: i64| time_ms.min(batch.timestamp_ms) > inherited.last_ms + MAX_SKEW_MS;
+        // Nor does its time: a reader that repeats them can take the fast clock for the right one.
+        let is_repeated = self.skipped > 0 && inherited.has_had(batch.timestamp_ms);
+        let is_later = |time_ms: i64| {
+            !is_repeated && time_ms.min(batch.timestamp_ms) > inherited.last_ms + MAX_SKEW_MS
+        };
         let known = match mark.timestamp_ms.cmp(&inherited.timestamp_ms) {
             Ordering::Less if is_later(batch.time_ms) => {
                 self.report_skipped(tenant);

@@ -274,6 +274,10 @@ fn formats_do_not_change() {
         others_ms: 8,
     });
     check("records-request", 3, &request.encode_to_vec()).unwrap();
+    let times_ms = [(70_000, 10_000), (11_000, 11_000)];
+    let push = push_of(9, Origin::default(), &times_ms);
+    positions.advance(&push, &push.batches, i64::MAX, 0);
+    check("positions", 3, &positions.export()).unwrap();
 }
 
 /// Returns a push with one record for each timestamp and time, from the offset 300 on.
@@ -341,6 +345,59 @@ fn record_from_the_future_hides_no_record_of_a_new_topic() {
         let answer = positions.advance(&push, &push.batches, i64::MAX, 0);
         assert_eq!(answer.before, push.from, "{topic_high}");
     }
+}
+
+/// Counts records in one log, and returns how many of the `second` records count in another one.
+fn count_after(first: &[(i64, i64)], second: &[(i64, i64)]) -> usize {
+    let mut positions = Positions::default();
+    let origin = Origin {
+        topic: 5,
+        ..Origin::default()
+    };
+    let push = push_of(1, origin, first);
+    positions.advance(&push, &push.batches, i64::MAX, 0);
+    let mut positions = Positions::import(&positions.export());
+    let push = push_of(2, origin, second);
+    let is_counted = |batch: &&[Batch]| {
+        let answer = positions.advance(&push, batch, i64::MAX, 0);
+        answer.before < answer.counted.position
+    };
+    push.batches.chunks(1).filter(is_counted).count()
+}
+
+#[test]
+fn mirror_repeats_no_record_if_its_reader_trusts_the_fast_one_of_two_clocks() {
+    for (lead_ms, every) in [(8_000, 2), (60_000, 2), (60_000, 17), (300_000, 3)] {
+        let records = (0..200).map(|number| {
+            let time_ms = 1_000_000 + number * 1_000;
+            let is_fast = number % every == 1 || number == 150;
+            (time_ms + lead_ms * i64::from(is_fast), time_ms)
+        });
+        let first = Vec::from_iter(records);
+        let mut highest_ms = 0;
+        let second = Vec::from_iter(first.iter().map(|&(timestamp_ms, _)| {
+            highest_ms = timestamp_ms.max(highest_ms);
+            (timestamp_ms, highest_ms)
+        }));
+        for counted in 1..200 {
+            assert_eq!(
+                count_after(&first[..counted], &second),
+                200 - counted,
+                "{counted} with a lead of {lead_ms} ms in every {every}"
+            );
+        }
+    }
+}
+
+#[test]
+fn fast_clock_hides_no_record_of_a_new_topic() {
+    let time_ms = |second: i64| 1_000_000 + second * 1_000;
+    let first = (0..=100).map(|it| (time_ms(it) + it % 2 * 60_000, time_ms(it)));
+    let second = (110..200).map(|it| (time_ms(it), time_ms(it)));
+    assert_eq!(
+        count_after(&Vec::from_iter(first), &Vec::from_iter(second)),
+        90
+    );
 }
 
 #[test]
