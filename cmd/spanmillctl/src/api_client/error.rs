@@ -25,25 +25,25 @@ pub(super) struct Rejected {
     pub(super) response: Response,
 }
 
+/// Returns the status with which the server has rejected a request.
+fn status(error: &anyhow::Error) -> Option<StatusCode> {
+    let rejected = error.downcast_ref::<Rejected>()?;
+    Some(rejected.status)
+}
+
 /// Returns whether the server has responded with 404.
 pub(crate) fn is_not_found(error: &anyhow::Error) -> bool {
-    error
-        .downcast_ref::<Rejected>()
-        .is_some_and(|rejected| rejected.status == StatusCode::NOT_FOUND)
+    status(error) == Some(StatusCode::NOT_FOUND)
 }
 
 /// Returns whether the server has responded with 403.
 pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
-    error
-        .downcast_ref::<Rejected>()
-        .is_some_and(|rejected| rejected.status == StatusCode::FORBIDDEN)
+    status(error) == Some(StatusCode::FORBIDDEN)
 }
 
 /// Returns whether the server has responded with 409.
 pub(crate) fn is_conflict(error: &anyhow::Error) -> bool {
-    error
-        .downcast_ref::<Rejected>()
-        .is_some_and(|rejected| rejected.status == StatusCode::CONFLICT)
+    status(error) == Some(StatusCode::CONFLICT)
 }
 
 /// Returns whether the server has found a stored record that it cannot read. A proxy can respond with 500, too.
@@ -128,11 +128,8 @@ pub(super) fn is_not_served(error: &anyhow::Error) -> bool {
 /// Returns whether a request had no effect, and may succeed at another URL of the server.
 /// Access control comes before routing, so a wrong path can also give 401 or 403.
 pub(crate) fn is_misdirected(error: &anyhow::Error) -> bool {
-    let status = error
-        .downcast_ref::<Rejected>()
-        .map(|rejected| rejected.status);
     matches!(
-        status,
+        status(error),
         Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
     ) || is_unknown_path(error)
 }
