@@ -20,6 +20,9 @@ const MARGIN_MS: i64 = 10 * 60_000;
 /// The step in which the times up to which streams are complete advance, in milliseconds.
 const PROGRESS_STEP_MS: u64 = 5_000;
 
+/// The time that repeated records of a fast clock may cover without an older one between them, in milliseconds.
+const MAX_FAST_RUN_MS: i64 = 10_000;
+
 /// The most generations of a stream that are kept beside the current one.
 const MAX_OTHER_GENERATIONS: usize = 8;
 
@@ -77,6 +80,9 @@ struct SavedStream {
     /// How far the timestamp of the last batch was behind its time, as with a slow clock.
     #[prost(int64, tag = "10")]
     lateness_ms: i64,
+    /// The lowest timestamp of the present run of records that are ahead of the inherited mark's time; 0 without one.
+    #[prost(int64, tag = "11")]
+    run_ms: i64,
 }
 
 /// A position in the records of a tenant and partition that is the same in each copy of the log.
@@ -331,8 +337,8 @@ impl Mark {
         self.periods |= Self::bit(distance);
     }
 
-    /// Returns whether a record had about this timestamp. It forgets those that are 320 s below the highest one.
-    fn has_had(&self, timestamp_ms: i64) -> bool {
+    /// Returns whether a record had about this timestamp. It forgets those more than 320 s below the highest one.
+    fn contains_period(&self, timestamp_ms: i64) -> bool {
         let distance = self.distance(timestamp_ms);
         timestamp_ms <= self.timestamp_ms
             && (distance == 0 || self.periods & Self::bit(distance) != 0)
@@ -408,7 +414,7 @@ impl SavedStream {
         // One record from the future must not hide the new records of a topic that was created again. The timestamp
         // alone does not show that a record is new, because the counted ones of a fast clock have high ones, too.
         // Nor does its time: a reader that repeats them can take the fast clock for the right one.
-        let is_repeated = self.skipped > 0 && inherited.has_had(batch.timestamp_ms);
+        let is_repeated = self.repeats_fast_clock(batch.timestamp_ms, inherited);
         let is_later = |time_ms: i64| {
             !is_repeated && time_ms.min(batch.timestamp_ms) > inherited.last_ms + MAX_SKEW_MS
         };
@@ -442,6 +448,19 @@ impl SavedStream {
         }
         let last = new.get((known as usize).checked_sub(1)?)?;
         Some(last.position.next())
+    }
+
+    /// Notes a timestamp, and returns whether it is probably that of a counted record with a fast clock. Those come
+    /// between older records, whereas new records follow each other without end.
+    fn repeats_fast_clock(&mut self, timestamp_ms: i64, inherited: Mark) -> bool {
+        if timestamp_ms <= inherited.last_ms {
+            self.run_ms = 0;
+        } else if !(1..timestamp_ms).contains(&self.run_ms) {
+            self.run_ms = timestamp_ms;
+        }
+        self.skipped > 0
+            && timestamp_ms <= self.run_ms.saturating_add(MAX_FAST_RUN_MS)
+            && inherited.contains_period(timestamp_ms)
     }
 
     fn report_skipped(&mut self, tenant: &str) {

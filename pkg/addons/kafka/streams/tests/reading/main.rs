@@ -390,14 +390,27 @@ fn mirror_repeats_no_record_if_its_reader_trusts_the_fast_one_of_two_clocks() {
 }
 
 #[test]
-fn fast_clock_hides_no_record_of_a_new_topic() {
-    let time_ms = |second: i64| 1_000_000 + second * 1_000;
-    let first = (0..=100).map(|it| (time_ms(it) + it % 2 * 60_000, time_ms(it)));
-    let second = (110..200).map(|it| (time_ms(it), time_ms(it)));
-    assert_eq!(
-        count_after(&Vec::from_iter(first), &Vec::from_iter(second)),
-        90
-    );
+fn fast_clock_hides_at_most_20_seconds_of_new_records() {
+    let record = |second: i64, lead_ms| {
+        let time_ms = 1_000_000 + second * 1_000;
+        (time_ms + lead_ms, time_ms)
+    };
+    // The last counted record has the fast clock or the right one.
+    for (lead_ms, end) in [(60_000, 100), (60_000, 101), (300_000, 100)] {
+        let first = Vec::from_iter((0..end).map(|it| record(it, it % 2 * lead_ms)));
+        // A new topic has none of them, and a mirror lacks the last ones.
+        for (copied, start) in [0, 90].into_iter().flat_map(|it| [(it, end), (it, 120)]) {
+            let new = (start..500).map(|it| record(it, 0));
+            let second = Vec::from_iter(first[..copied].iter().copied().chain(new));
+            let skipped = 500 - start - count_after(&first, &second) as i64;
+            let most = if (copied, start) == (0, 120) { 0 } else { 20 };
+            assert!(
+                (0..=most).contains(&skipped),
+                "{skipped} in {:?}",
+                (lead_ms, end, copied, start)
+            );
+        }
+    }
 }
 
 #[test]
