@@ -400,6 +400,47 @@ async fn only_an_explicit_restore_revives_a_deleted_tenant() -> anyhow::Result<(
     spanmill.stop().await.map(drop)
 }
 
+/// Leaves a store as after a crash between the restored record of `acme` and its readmission.
+fn interrupt_restore(store: &std::path::Path) -> anyhow::Result<()> {
+    let key = model::TenantId::parse("tenants")?.directory();
+    let path = store.join("@deletions").join(key).join("deletions.json");
+    let mut deletions: Value = serde_json::from_slice(&fs::read(&path)?)?;
+    deletions["tenants"]["acme"]["allowed_ms"] = json!(0);
+    Ok(fs::write(&path, deletions.to_string())?)
+}
+
+#[test]
+fn new_node_rejects_a_half_restored_tenant_before_its_first_poll() -> anyhow::Result<()> {
+    Network::run(async |mut network| {
+        let (store, directory, mut config) = (tempfile::tempdir()?, tempfile::tempdir()?, config());
+        config["overrides"]["user_configurable_overrides"]["client"] =
+            json!({"local": {"path": store.path()}});
+        let builder = Spanmill::builder().config(&config.to_string());
+        let single = builder.start().await?;
+        let file = directory.path().join("backup").display().to_string();
+        let restore = format!("backup restore-tenant {file} acme");
+        for step in [
+            "tenant create acme",
+            &format!("backup export {file}"),
+            "tenant delete acme --yes",
+            &restore,
+        ] {
+            control(&single.admin(""), step).await?;
+        }
+        single.stop().await?;
+        interrupt_restore(store.path())?;
+
+        // Unlike a single process, a node of a cluster first polls the store after ten seconds.
+        config["node_authentication"] = json!({"token": "token-of-the-cluster"});
+        let [host] = network.add_hosts(["n1"])?;
+        let cluster = ClusterConfig::seeded_by(&[&host]).with(&config.to_string())?;
+        let node = Node::start(host, Target::All, &cluster).await?;
+        expect(push(&node.otlp_http(), "acme", OPERATORS), 403, "deleted").await?;
+        control(&node.admin(""), &restore).await?;
+        expect(push(&node.otlp_http(), "acme", OPERATORS), 200, "").await
+    })
+}
+
 #[tokio::test]
 async fn restore_lets_no_span_of_a_suspended_tenant_in() -> anyhow::Result<()> {
     let (store, directory, mut config) = (tempfile::tempdir()?, tempfile::tempdir()?, config());
@@ -428,13 +469,8 @@ async fn restore_lets_no_span_of_a_suspended_tenant_in() -> anyhow::Result<()> {
     expect(push(&otlp, "acme", OPERATORS), 403, "suspended").await?;
     spanmill.stop().await?;
 
-    // The same store as after a crash between the record and the readmission, and a node with an empty disk.
-    let key = model::TenantId::parse("tenants")?.directory();
-    let path = store.path().join("@deletions").join(key);
-    let path = path.join("deletions.json");
-    let mut deletions: Value = serde_json::from_slice(&fs::read(&path)?)?;
-    deletions["tenants"]["acme"]["allowed_ms"] = json!(0);
-    fs::write(&path, deletions.to_string())?;
+    // The new process has an empty disk.
+    interrupt_restore(store.path())?;
     let builder = Spanmill::builder().config(&config.to_string());
     let spanmill = builder.start().await?;
     let (url, otlp) = (spanmill.admin(""), spanmill.otlp_http());

@@ -51,15 +51,20 @@ impl TenantDeletionService {
                 && tombstone.is_deleted()
                 && let Ok(tenant) = TenantId::parse(id)
                 && self.0.guard.own_deletion_time(&tenant).is_none()
-                && self.0.guard.accounts().has(&tenant)
-                // A restore writes the account first, and may have been interrupted before the readmission.
-                && self.0.guard.accounts().usage_since_ms(&tenant).is_none()
+                && self.may_be_readmitted(&tenant)
                 && Box::pin(records.is_changed_after(&tenant, tombstone.deleted_ms)).await?
             {
                 tombstone.allowed_ms = tombstone.deleted_ms.saturating_add(1);
             }
         }
         Ok(stored)
+    }
+
+    /// Returns whether a tenant has an account that can stand for a readmission. That of a restore cannot: it is
+    /// written first, and the restore may have been interrupted.
+    fn may_be_readmitted(&self, tenant: &TenantId) -> bool {
+        let accounts = self.0.guard.accounts();
+        accounts.has(tenant) && accounts.usage_since_ms(tenant).is_none()
     }
 
     /// Returns the last commands for a tenant, including a deletion in progress. Cancel-safe.
@@ -121,13 +126,14 @@ impl TenantDeletionService {
         let _ = self.exchange_tombstones().await;
     }
 
-    /// Rejects the tenants that the store had as deleted at the start. The first poll decides on those with an account.
+    /// Rejects the tenants that the store had as deleted at the start. The first poll decides on those that may be
+    /// readmitted.
     pub(crate) fn follow_store_at_start(&self) {
         if let Some(store) = self.0.dependencies.tombstones() {
-            let has_account =
-                |id: &str| TenantId::parse(id).is_ok_and(|it| self.0.guard.accounts().has(&it));
+            let is_open =
+                |id: &str| TenantId::parse(id).is_ok_and(|it| self.may_be_readmitted(&it));
             let mut stored = Tombstones::clone(&store.at_start);
-            stored.retain(|id, it| !(it.is_deleted() && has_account(id)));
+            stored.retain(|id, it| !(it.is_deleted() && is_open(id)));
             self.follow(&stored);
         }
     }
