@@ -4,7 +4,7 @@ use anyhow::ensure;
 use reqwest::StatusCode;
 use spanmill_integration::eventually;
 
-use super::churn::{CUSTOMERS, QUIET_TENANTS, TRIALS};
+use super::churn::{CUSTOMERS, Month, QUIET_TENANTS, TRIALS};
 use super::installation::{Installation, OPERATORS, SPANS_PER_SERVICE, push_request};
 
 /// The months whose usage the store keeps before the current one.
@@ -30,21 +30,27 @@ impl Installation {
         let has_index = objects.keys().any(|key| key.contains("/@index/"));
         ensure!(has_index, "the store has no index");
         for (age, month) in self.past.iter().rev().enumerate() {
-            let path = format!("usage?month={}", month.name);
-            let report = eventually(&path, || Self::get(&self.nodes[0], &path)).await?;
-            let tenants = report["tenants"].as_array().unwrap();
-            if age < KEPT_MONTHS {
-                for trial in &month.deleted {
-                    let usage = tenants.iter().find(|it| it["tenant"] == trial.id);
-                    let is_exact =
-                        usage.is_some_and(|it| it["usage"]["spans"] == SPANS_PER_SERVICE);
-                    ensure!(is_exact, "{}: {report}", trial.id);
-                }
-                ensure!(tenants.len() == TRIALS + CUSTOMERS, "{report}");
-            } else if age > KEPT_MONTHS {
-                // The month in between depends on whether another one has begun since the last churn.
-                ensure!(tenants.is_empty(), "still stored: {report}");
+            // Each step of the clocks ends a running write, so a slow store gets the last usage only with a later retry.
+            let what = format!("the invoices of {}", month.name);
+            eventually(&what, || self.check_invoices(month, age)).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks the invoices of the month that was `age` months before the last one.
+    async fn check_invoices(&self, month: &Month, age: usize) -> anyhow::Result<()> {
+        let report = Self::get(&self.nodes[0], &format!("usage?month={}", month.name)).await?;
+        let tenants = report["tenants"].as_array().unwrap();
+        if age < KEPT_MONTHS {
+            for trial in &month.deleted {
+                let usage = tenants.iter().find(|it| it["tenant"] == trial.id);
+                let is_exact = usage.is_some_and(|it| it["usage"]["spans"] == SPANS_PER_SERVICE);
+                ensure!(is_exact, "{}: {report}", trial.id);
             }
+            ensure!(tenants.len() == TRIALS + CUSTOMERS, "{report}");
+        } else if age > KEPT_MONTHS {
+            // The month in between depends on whether another one has begun since the last churn.
+            ensure!(tenants.is_empty(), "still stored: {report}");
         }
         Ok(())
     }
