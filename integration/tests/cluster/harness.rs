@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use spanmill_integration::binaries::binary;
+use spanmill_integration::deliveries::resets;
 use spanmill_integration::remote_write_sink::Faults;
 use spanmill_integration::{
     Clients, ClusterConfig, Counted, Network, Node, RemoteWriteSink, Sent, Target, eventually,
@@ -152,9 +153,20 @@ impl Cluster {
         eprintln!("{counted:?} of {sent:?}, from {least} to {most}");
         ensure!(
             counted.spans <= most && counted.resets == 0,
-            "{counted:?} of {sent:?}"
+            "{counted:?} of {sent:?}{}",
+            self.fallen_counters()
         );
         Ok(())
+    }
+
+    /// Lists the counters that have fallen. Their timestamps tell a late delivery from a wrong value.
+    fn fallen_counters(&self) -> String {
+        let received = self.sink.received();
+        let fallen = received
+            .every_series()
+            .filter(|series| series.name.ends_with("_total") && resets(series) > 0);
+        let lines = fallen.map(|it| format!("\n{}{:?}: {:?}", it.name, it.labels, it.points));
+        lines.collect()
     }
 
     /// Returns the number of ring changes, summed over all nodes.

@@ -1,6 +1,6 @@
 //! The home of a tenant fails. Another generator continues its counters, and there are never two writers: the
 //! destination reports counters that fall, and samples that are out of order. It accepts late samples only after a
-//! killed home has returned.
+//! home was killed or frozen.
 
 use std::time::{Duration, Instant};
 
@@ -92,6 +92,13 @@ fn restart_killed_home(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.generators[0].begin()
 }
 
+async fn freeze_home(cluster: &mut Cluster) -> anyhow::Result<()> {
+    // Its spool can have confirmed samples, which it delivers after those of its successor. An unconfirmed sample would
+    // still make counters fall.
+    cluster.sink.accept_late_samples();
+    cluster.generators[0].signal("STOP").await
+}
+
 /// Distributors know only from responses that the copy of such a recent collection is complete.
 #[test]
 fn home_killed_just_after_a_collection_has_few_possibly_lost_spans() -> anyhow::Result<()> {
@@ -164,7 +171,27 @@ mod full_suite {
     #[test]
     fn frozen_home_writes_nothing_when_it_continues() -> anyhow::Result<()> {
         home_fails(
-            async |cluster, _| cluster.generators[0].signal("STOP").await,
+            async |cluster, _| freeze_home(cluster).await,
+            async |cluster, _| cluster.generators[0].signal("CONT").await,
+            no_loss,
+            0.0,
+        )
+    }
+
+    #[test]
+    fn frozen_home_with_undelivered_samples_resets_no_counter() -> anyhow::Result<()> {
+        home_fails(
+            async |cluster, _| {
+                cluster.sink.take_down();
+                eventually("samples in the spool", || async {
+                    let metrics = cluster.generators[0].metrics().await?;
+                    ensure!(metrics.sum("spanmill_remote_write_samples_pending", &[]) > 0.0);
+                    Ok(())
+                })
+                .await?;
+                freeze_home(cluster).await?;
+                cluster.sink.bring_up().await
+            },
             async |cluster, _| cluster.generators[0].signal("CONT").await,
             no_loss,
             0.0,
