@@ -100,6 +100,8 @@ pub struct ReceivedSeries {
     /// Times in milliseconds since the Unix epoch with their values, in the order of arrival. Late samples
     /// are sorted in if the destination accepts them.
     pub points: Vec<(i64, f64)>,
+    /// Whether a point has arrived after a newer one, and was accepted.
+    pub has_late_points: bool,
     /// Times and values of native histograms.
     pub histograms: Vec<(i64, NativeHistogram)>,
     /// Exemplars in the order of arrival.
@@ -300,6 +302,7 @@ fn keep(
             {
                 kept.points
                     .insert(kept.points.partition_point(|it| it.0 < point.0), point);
+                kept.has_late_points = true;
                 continue;
             }
             Some(last) if last.0 >= point.0 => violations.push(format!(

@@ -1,6 +1,6 @@
 //! The home of a tenant fails. Another generator continues its counters, and there are never two writers: the
 //! destination reports counters that fall, and samples that are out of order. It accepts late samples only after a
-//! home was killed or frozen.
+//! killed or frozen home has returned.
 
 use std::time::{Duration, Instant};
 
@@ -92,11 +92,11 @@ fn restart_killed_home(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.generators[0].begin()
 }
 
-async fn freeze_home(cluster: &mut Cluster) -> anyhow::Result<()> {
-    // Its spool can have confirmed samples, which it delivers after those of its successor. An unconfirmed sample would
+async fn resume_frozen_home(cluster: &mut Cluster) -> anyhow::Result<()> {
+    // Its spool can have samples that are older than those of its successor. One that it collects after the pause would
     // still make counters fall.
     cluster.sink.accept_late_samples();
-    cluster.generators[0].signal("STOP").await
+    cluster.generators[0].signal("CONT").await
 }
 
 /// Distributors know only from responses that the copy of such a recent collection is complete.
@@ -169,10 +169,10 @@ mod full_suite {
     }
 
     #[test]
-    fn frozen_home_writes_nothing_when_it_continues() -> anyhow::Result<()> {
+    fn frozen_home_writes_no_new_samples_when_it_continues() -> anyhow::Result<()> {
         home_fails(
-            async |cluster, _| freeze_home(cluster).await,
-            async |cluster, _| cluster.generators[0].signal("CONT").await,
+            async |cluster, _| cluster.generators[0].signal("STOP").await,
+            async |cluster, _| resume_frozen_home(cluster).await,
             no_loss,
             0.0,
         )
@@ -183,16 +183,28 @@ mod full_suite {
         home_fails(
             async |cluster, _| {
                 cluster.sink.take_down();
-                eventually("samples in the spool", || async {
+                let pending = async || {
                     let metrics = cluster.generators[0].metrics().await?;
-                    ensure!(metrics.sum("spanmill_remote_write_samples_pending", &[]) > 0.0);
+                    anyhow::Ok(metrics.sum("spanmill_remote_write_samples_pending", &[]))
+                };
+                // The destination may have stored these without a response.
+                let before = pending().await?;
+                eventually("new samples in the spool", || async {
+                    ensure!(pending().await? > before);
                     Ok(())
                 })
                 .await?;
-                freeze_home(cluster).await?;
+                cluster.generators[0].signal("STOP").await?;
                 cluster.sink.bring_up().await
             },
-            async |cluster, _| cluster.generators[0].signal("CONT").await,
+            async |cluster, _| {
+                resume_frozen_home(cluster).await?;
+                let late = cluster.sink.eventually("late samples", |received| {
+                    ensure!(received.every_series().any(|it| it.has_late_points));
+                    Ok(())
+                });
+                late.await
+            },
             no_loss,
             0.0,
         )
