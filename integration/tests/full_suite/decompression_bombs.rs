@@ -130,7 +130,9 @@ async fn bombs_are_rejected_under_load() -> anyhow::Result<()> {
             let deadline = Instant::now() + test_timeout();
             let one = async |_| {
                 let mut status = "14".to_owned();
-                while status == "14" && Instant::now() < deadline {
+                // UNAVAILABLE, or DEADLINE_EXCEEDED: short of CPU, the server reads this connection so slowly that a
+                // message can time out. In OTLP, both are retryable.
+                while ["14", "4"].contains(&status.as_str()) && Instant::now() < deadline {
                     status = call(&channel, encoding, bomb).await?;
                 }
                 ensure!(status == "8", "{encoding} of {}: {status}", bomb.len());
