@@ -2,7 +2,7 @@
 //!
 //! The second 0.1.0 has no roster, so its states have the epoch 0, and its increments are for any home. A generator of
 //! 0.2.0 sends the same while its ring lists a generator of that release, which a dead one is for ten minutes.
-//! docs/internals/home-protocol.md describes the effects.
+//! docs/internals/formats.md#mixed-clusters describes the effects.
 
 use crate::limits::RETURN_TIME;
 use crate::messages::Increments;
