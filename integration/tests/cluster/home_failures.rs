@@ -99,17 +99,21 @@ async fn resume_frozen_home(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.generators[0].signal("CONT").await
 }
 
+async fn wait_for_next_collection(cluster: &Cluster) -> anyhow::Result<()> {
+    let before = Counted::read(&cluster.sink.received()).spans;
+    eventually("the next collection", || async {
+        ensure!(Counted::read(&cluster.sink.received()).spans > before);
+        Ok(())
+    })
+    .await
+}
+
 /// Distributors know only from responses that the copy of such a recent collection is complete.
 #[test]
 fn home_killed_just_after_a_collection_has_few_possibly_lost_spans() -> anyhow::Result<()> {
     home_fails(
         async |cluster, _| {
-            let before = Counted::read(&cluster.sink.received()).spans;
-            eventually("the next collection", || async {
-                ensure!(Counted::read(&cluster.sink.received()).spans > before);
-                Ok(())
-            })
-            .await?;
+            wait_for_next_collection(cluster).await?;
             for distributor in &cluster.distributors {
                 let pushes = async || {
                     let metrics = distributor.metrics().await?;
@@ -198,6 +202,8 @@ mod full_suite {
                 cluster.sink.bring_up().await
             },
             async |cluster, _| {
+                // Samples are late only after one of the successor.
+                wait_for_next_collection(cluster).await?;
                 resume_frozen_home(cluster).await?;
                 let late = cluster.sink.eventually("late samples", |received| {
                     ensure!(received.every_series().any(|it| it.has_late_points));
