@@ -20,7 +20,7 @@ CARGO_ZIGBUILD_VERSION := 0.24.1
 ZIGLANG_VERSION        := 0.17.1
 
 # The releases from which the upgrade tests start (integration/tests/cluster/full_suite/upgrade.rs), by commit, because a clone may lack tags.
-RELEASES := 64d62cf7 88b52431 ce549916 a379b0d2 c51a6e06
+RELEASES := 64d62cf7 88b52431 ce549916 a379b0d2 c51a6e06 e949c565
 
 CURRENT_VERSION = $(shell sed -n '/^\[workspace.package\]/{n;s/version = "\(.*\)"/\1/p}' Cargo.toml)
 

@@ -105,6 +105,16 @@ mod full_suite {
     }
 
     #[tokio::test]
+    async fn deb_of_e949c565_is_upgraded() -> anyhow::Result<()> {
+        upgrade_release("deb", "e949c565").await
+    }
+
+    #[tokio::test]
+    async fn rpm_of_e949c565_is_upgraded() -> anyhow::Result<()> {
+        upgrade_release("rpm", "e949c565").await
+    }
+
+    #[tokio::test]
     async fn package_takes_over_a_service_from_the_archive() -> anyhow::Result<()> {
         run("install_package.py", &["deb", "replace-archive"]).await
     }

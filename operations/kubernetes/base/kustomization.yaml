@@ -23,4 +23,4 @@ images:
   # Built from operations/container/Containerfile.
   - name: spanmill
     newName: registry.example.com/spanmill
-    newTag: 0.4.0
+    newTag: 0.4.1-dev

@@ -63,6 +63,11 @@ const V0_3_0: Release = Release {
     version: "0.3.0",
     ..V0_2_0
 };
+const V0_4_0: Release = Release {
+    name: "e949c565",
+    version: "0.4.0",
+    ..V0_3_0
+};
 
 /// Gives the tenant all generators, so that two of them are helpers. By default it has only one.
 const WITH_HELPERS: &str = "overrides: {defaults: {metrics_generator: {ring_size: 0}}}";
@@ -108,6 +113,16 @@ fn upgrade_from_c51a6e06_with_requests_counts_each_once() -> anyhow::Result<()> 
     upgrade_node_by_node_and_back(V0_3_0, WITH_REQUESTS)
 }
 
+#[test]
+fn upgrade_from_e949c565_and_back_loses_and_doubles_nothing() -> anyhow::Result<()> {
+    upgrade_node_by_node_and_back(V0_4_0, "{}")
+}
+
+#[test]
+fn upgrade_from_e949c565_with_requests_and_back_counts_each_once() -> anyhow::Result<()> {
+    upgrade_node_by_node_and_back(V0_4_0, WITH_REQUESTS)
+}
+
 fn upgrade_node_by_node_and_back(release: Release, settings: &str) -> anyhow::Result<()> {
     let (previous, has_requests) = (release.program()?, settings == WITH_REQUESTS);
     Network::run(async |mut network| {
@@ -128,7 +143,8 @@ fn upgrade_node_by_node_and_back(release: Release, settings: &str) -> anyhow::Re
                 (&previous, release.version),
             ];
             // On the way back, 0.3.0 does not read the file with the requests that wait.
-            for (program, version) in steps.into_iter().take(if has_requests { 1 } else { 2 }) {
+            let goes_back = !has_requests || release.name != V0_3_0.name;
+            for (program, version) in steps.into_iter().take(if goes_back { 2 } else { 1 }) {
                 for index in 0..3 {
                     let node = &mut cluster.generators[index];
                     let metrics = node.metrics().await?;

@@ -9,7 +9,7 @@ use server::authentication::hash_token;
 use spanmill_integration::http::{client, text_of};
 use spanmill_integration::{ClusterConfig, Network, Node, Target, eventually};
 
-use super::{Release, V0_2_0, V0_3_0};
+use super::{Release, V0_2_0, V0_3_0, V0_4_0};
 
 const OPERATORS: &str = "token-of-operators";
 
@@ -21,6 +21,11 @@ fn accounts_and_reports_are_shared_with_a379b0d2() -> anyhow::Result<()> {
 #[test]
 fn accounts_and_reports_are_shared_with_c51a6e06() -> anyhow::Result<()> {
     share_accounts_and_reports(V0_3_0)
+}
+
+#[test]
+fn accounts_and_reports_are_shared_with_e949c565() -> anyhow::Result<()> {
+    share_accounts_and_reports(V0_4_0)
 }
 
 fn share_accounts_and_reports(release: Release) -> anyhow::Result<()> {

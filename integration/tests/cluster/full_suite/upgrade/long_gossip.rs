@@ -3,7 +3,7 @@
 use spanmill_integration::binaries::binary;
 use spanmill_integration::{ClusterConfig, Network, Node, Target};
 
-use super::{Release, V0_2_0, V0_3_0};
+use super::{Release, V0_2_0, V0_3_0, V0_4_0};
 
 #[test]
 fn long_messages_reach_a379b0d2() -> anyhow::Result<()> {
@@ -13,6 +13,11 @@ fn long_messages_reach_a379b0d2() -> anyhow::Result<()> {
 #[test]
 fn long_messages_reach_c51a6e06() -> anyhow::Result<()> {
     change_the_version_of_the_seed_node(V0_3_0)
+}
+
+#[test]
+fn long_messages_reach_e949c565() -> anyhow::Result<()> {
+    change_the_version_of_the_seed_node(V0_4_0)
 }
 
 /// The seed node contacts no other node at its start, so the other one cannot know its version.

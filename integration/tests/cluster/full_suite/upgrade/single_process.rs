@@ -9,7 +9,7 @@ use spanmill_integration::binaries::binary;
 use spanmill_integration::traces::{SpanKind, Traces, post};
 use spanmill_integration::{Prometheus, Spanmill, eventually};
 
-use super::{FIRST_0_1_0, Release, SECOND_0_1_0, THIRD_0_1_0, V0_2_0, V0_3_0};
+use super::{FIRST_0_1_0, Release, SECOND_0_1_0, THIRD_0_1_0, V0_2_0, V0_3_0, V0_4_0};
 
 /// The number of servers, each with an edge.
 const SERVERS: u64 = 40;
@@ -43,6 +43,11 @@ async fn edges_of_a379b0d2_continue_and_return() -> anyhow::Result<()> {
 #[tokio::test]
 async fn edges_of_c51a6e06_continue_and_return() -> anyhow::Result<()> {
     upgrade_and_go_back(V0_3_0, 0).await
+}
+
+#[tokio::test]
+async fn edges_of_e949c565_continue_and_return() -> anyhow::Result<()> {
+    upgrade_and_go_back(V0_4_0, 0).await
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use spanmill_integration::binaries::binary;
 use spanmill_integration::{Clients, ClusterConfig, Network, eventually};
 
-use super::{Release, V0_2_0, V0_3_0};
+use super::{Release, V0_2_0, V0_3_0, V0_4_0};
 use crate::cluster::harness::{BETWEEN, Cluster};
 
 const TENANTS: usize = 12;
@@ -22,6 +22,11 @@ fn tenants_of_a379b0d2_keep_their_homes() -> anyhow::Result<()> {
 #[test]
 fn tenants_of_c51a6e06_keep_their_homes() -> anyhow::Result<()> {
     upgrade_and_go_back(V0_3_0)
+}
+
+#[test]
+fn tenants_of_e949c565_keep_their_homes() -> anyhow::Result<()> {
+    upgrade_and_go_back(V0_4_0)
 }
 
 fn upgrade_and_go_back(release: Release) -> anyhow::Result<()> {
