@@ -129,15 +129,9 @@ async fn bombs_are_rejected_under_load() -> anyhow::Result<()> {
         for (encoding, bomb, _) in &bombs[..4] {
             let deadline = Instant::now() + test_timeout();
             let one = async |_| {
-                let (mut status, mut has_timed_out) = ("14".to_owned(), false);
+                let mut status = "14".to_owned();
                 while status == "14" && Instant::now() < deadline {
                     status = call(&channel, encoding, bomb).await?;
-                    // DEADLINE_EXCEEDED: short of CPU, the server reads this connection so slowly that a message can
-                    // time out. More retries could hide a stalled stream.
-                    if status == "4" && !has_timed_out {
-                        eprintln!("{encoding} of {}: timed out once", bomb.len());
-                        (status, has_timed_out) = ("14".to_owned(), true);
-                    }
                 }
                 ensure!(status == "8", "{encoding} of {}: {status}", bomb.len());
                 Ok(())

@@ -130,9 +130,8 @@ pub async fn read_held_body(
         }
         memory.grow_to(declared)?;
         // The time limit is for the client. It must not cover decompression, which waits for CPU.
-        let sent = timeout(within, collect(&mut body, limit, declared, memory))
-            .await
-            .unwrap_or(Err(BodyError::TimedOut { limit: within }))?;
+        let sent = memory.read_within(within, collect(&mut body, limit, declared, memory));
+        let sent = sent.await?.ok_or(BodyError::TimedOut { limit: within })??;
         let Some(encoding) = encoding else {
             return Ok(sent);
         };

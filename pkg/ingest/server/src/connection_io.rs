@@ -199,6 +199,7 @@ impl ReadPacing {
                 self.connection.begin_rejecting();
             }
             self.wait = None;
+            self.connection.end_wait();
         }
         if self.unstarted.are_too_many() {
             // Resumes this task once the worker thread has run the others.

@@ -108,6 +108,20 @@ pub async fn limit_messages(State(limit): State<usize>, request: Request, next: 
     accept_call(request, limit, handle).await
 }
 
+/// Like [`limit_messages`], for methods whose clients send one message. The request must end soon after it.
+///
+/// Not cancel-safe: the bytes that were read are lost.
+async fn limit_only_message(State(limit): State<usize>, request: Request, next: Next) -> Response {
+    let handle = async |parts, body: MessageBody<Body>| match body.only_message().await {
+        Ok(message) => {
+            let request = Request::from_parts(parts, with_prefix(&message).into());
+            next.run(request).await
+        }
+        Err(status) => status.into_http(),
+    };
+    accept_call(request, limit, handle).await
+}
+
 /// Reads the message of a unary call, and responds with the result of `call`.
 ///
 /// Not cancel-safe: the bytes that were read are lost.

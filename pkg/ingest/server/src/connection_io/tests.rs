@@ -3,18 +3,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Wake, Waker};
 
+use axum::body::Body;
 use futures_util::future::poll_immediate;
-use http::Extensions;
+use futures_util::{StreamExt as _, stream};
+use http::{Extensions, HeaderMap};
 use hyper::rt::Executor;
 use model::TenantId;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::advance;
+use tonic::Code;
 
 use super::*;
 use crate::cpu_fair_queue::Work;
-use crate::cpu_fair_queue::tests::saturated_queue;
-use crate::{MemoryBudget, RequestMemory};
+use crate::cpu_fair_queue::tests::{saturate, saturated_queue};
+use crate::grpc::MessageBody;
+use crate::{BODY_READ_TIMEOUT, MemoryBudget, Overloaded, RequestMemory, read_held_body};
 
 #[derive(Default)]
 struct Woken(AtomicUsize);
@@ -108,6 +112,68 @@ async fn connection_with_a_partly_received_request_is_read_first() {
     poll_fn(|context| second.poll(context)).await;
     assert!(first.poll(&mut context).is_pending());
     poll_fn(|context| first.poll(context)).await;
+}
+
+/// Reads a request that stalls after `sent`, and returns the gRPC code of its error.
+async fn read_stalled(is_grpc: bool, sent: &'static [u8], memory: RequestMemory) -> Code {
+    let body = Body::from_stream(stream::iter([Ok::<_, io::Error>(sent)]).chain(stream::pending()));
+    if is_grpc {
+        let message = MessageBody::new(body, None, 100, memory).only_message();
+        return message.await.unwrap_err().code();
+    }
+    let read = read_held_body(&HeaderMap::new(), body, 100, BODY_READ_TIMEOUT, &memory).await;
+    read.unwrap_err().grpc_code()
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeout_is_an_overload_if_the_connection_has_waited_for_the_cpu_meanwhile() {
+    let requests: [(_, _, &[u8]); 3] = [
+        ("HTTP body", false, b"a"),
+        ("gRPC message", true, b"\0\0\0\0\x02a"),
+        ("end of a gRPC call", true, b"\0\0\0\0\x01a"),
+    ];
+    // `r`: the request begins. `(` and `)`: a wait of the connection begins and ends.
+    let orders = [
+        ("r", false),
+        ("()r", false),
+        ("(r", true),
+        ("(r)", true),
+        ("r(", true),
+        ("r()", true),
+        ("()r()", true),
+    ];
+    let tenant = TenantId::parse("acme").unwrap();
+    let cases = requests.iter().flat_map(|it| orders.map(|of| (*it, of)));
+    for ((name, is_grpc, sent), (order, is_overload)) in cases {
+        let queue = saturated_queue();
+        let budget = MemoryBudget::with_cpu_queue(usize::MAX.into(), queue.clone());
+        let mut pacing = ReadPacing::default();
+        let mut extensions = Extensions::new();
+        extensions.insert(pacing.connection.clone());
+        let memory = RequestMemory::of(&extensions);
+        memory.reserve(&budget, &tenant, 10).unwrap();
+        // The tenant uses up its share.
+        queue.permit(&tenant, Work::Process(100 << 20)).await;
+        let mut read = pin!(read_stalled(is_grpc, sent, memory.clone()));
+        for step in order.chars() {
+            match step {
+                'r' => assert!(poll_immediate(&mut read).await.is_none()),
+                '(' => {
+                    // The queue ends the saturation when it is empty.
+                    saturate(&queue);
+                    (pacing.read, pacing.has_paused) = (PERMIT_BYTES, true);
+                    let mut context = Context::from_waker(Waker::noop());
+                    assert!(pacing.poll(&mut context).is_pending());
+                }
+                _ => poll_fn(|context| pacing.poll(context)).await,
+            }
+        }
+        let want = match is_overload {
+            true => (Code::Unavailable, Some(Overloaded::OutOfCpu)),
+            false => (Code::DeadlineExceeded, None),
+        };
+        assert_eq!((read.await, memory.rejection()), want, "{name}: {order}");
+    }
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Decides whether a connection has to wait for a CPU permit before more of it is read.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use model::TenantId;
@@ -28,6 +28,9 @@ struct State {
     partial_requests: AtomicUsize,
     /// The bytes for which requests are still rejected, because the connection has waited for too long.
     bytes_to_reject: AtomicUsize,
+    /// The waits for a permit to read that have begun, and those that have ended.
+    begun_waits: AtomicU64,
+    ended_waits: AtomicU64,
     /// One permit, held by a rejected request whose body is read to its end.
     drain_slot: OnceLock<Arc<Semaphore>>,
 }
@@ -65,6 +68,17 @@ impl ConnectionReads {
         self.0.partial_requests.fetch_sub(1, Ordering::Relaxed);
     }
 
+    /// Records that the connection has got its permit to read.
+    pub(crate) fn end_wait(&self) {
+        self.0.ended_waits.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns a check of whether the connection has waited for a permit at any time since this call.
+    pub(crate) fn watch_waits(&self) -> impl Fn() -> bool {
+        let ended = self.0.ended_waits.load(Ordering::Relaxed);
+        move || self.0.begun_waits.load(Ordering::Relaxed) > ended
+    }
+
     /// Rejects the requests that have waited in the connection.
     pub(crate) fn begin_rejecting(&self) {
         if !self.is_rejecting() {
@@ -90,6 +104,7 @@ impl ConnectionReads {
     }
 
     /// Requests a permit to continue reading after `bytes`; `None` if the connection need not wait.
+    /// The wait lasts until [`Self::end_wait`].
     ///
     /// A connection with requests of several tenants never waits, because a tenant that sends
     /// little over it would have to wait as well.
@@ -112,6 +127,9 @@ impl ConnectionReads {
         let goes_on = has_partial_request && permit.is_some();
         let to_reject = if goes_on { to_reject } else { 0 };
         state.bytes_to_reject.store(to_reject, Ordering::Relaxed);
+        if permit.is_some() {
+            state.begun_waits.fetch_add(1, Ordering::Relaxed);
+        }
         permit
     }
 }

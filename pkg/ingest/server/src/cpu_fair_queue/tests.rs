@@ -19,8 +19,12 @@ const LONG: u64 = 2 << 20;
 /// A queue that always considers the CPUs saturated.
 pub(crate) fn saturated_queue() -> CpuFairQueue {
     let queue = CpuFairQueue::new(TaskGroup::new(), CpuLimit::default(), None);
-    queue.0.saturation.hold(true);
+    saturate(&queue);
     queue
+}
+
+pub(crate) fn saturate(queue: &CpuFairQueue) {
+    queue.0.saturation.hold(true);
 }
 
 fn tenant(id: &str) -> TenantId {

@@ -12,7 +12,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::{Health as HealthService, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use super::limit_messages;
+use super::limit_only_message;
 use crate::{Access, DeclaredRouter, Route};
 
 /// The longest request message, in bytes. It has the name of a service.
@@ -62,7 +62,7 @@ impl Health {
         // Clients need no credentials here, and no memory budget covers these messages.
         DeclaredRouter::default()
             .service(Self::declared_route(), HealthServer::new(service))
-            .route_layer(from_fn_with_state(MAX_MESSAGE_BYTES, limit_messages))
+            .route_layer(from_fn_with_state(MAX_MESSAGE_BYTES, limit_only_message))
     }
 
     /// Waits for the next change; returns false when `Watch` calls have to end. The last change is

@@ -45,7 +45,7 @@ struct SentMessage {
 }
 
 impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> MessageBody<B> {
-    pub(super) fn new(
+    pub(crate) fn new(
         body: B,
         encoding: Option<Encoding>,
         limit: usize,
@@ -76,8 +76,9 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> MessageBody<B> {
         let message =
             message.ok_or_else(|| Status::internal("request ended before its message"))?;
         // While the end is missing, the message stays in memory.
-        let has_more = timeout(END_TIMEOUT, self.has_more()).await;
-        if has_more.map_err(|_| Status::deadline_exceeded("the request does not end"))?? {
+        let memory = self.memory.clone();
+        let has_more = memory.read_within(END_TIMEOUT, self.has_more()).await;
+        if in_time(has_more, "the request does not end")? {
             return Err(Status::internal("a second message, where one is expected"));
         }
         Ok(message)
@@ -110,10 +111,10 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> MessageBody<B> {
         if !std::mem::take(&mut self.is_first_message) && !self.has_more().await? {
             return Ok(None);
         }
-        let sent = timeout(MESSAGE_READ_TIMEOUT, self.read()).await;
-        let sent =
-            sent.map_err(|_| Status::deadline_exceeded("message took too long to arrive"))?;
-        let Some(SentMessage { bytes, compression }) = sent? else {
+        let memory = self.memory.clone();
+        let sent = memory.read_within(MESSAGE_READ_TIMEOUT, self.read()).await;
+        let sent = in_time(sent, "message took too long to arrive")?;
+        let Some(SentMessage { bytes, compression }) = sent else {
             return Ok(None);
         };
         let Some(encoding) = compression else {
@@ -208,6 +209,15 @@ pub fn message_prefix(length: usize) -> [u8; PREFIX_BYTES] {
 pub fn prefix_with_flag(length: usize, is_compressed: bool) -> [u8; PREFIX_BYTES] {
     let [a, b, c, d] = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
     [is_compressed.into(), a, b, c, d]
+}
+
+/// Returns the result of [`RequestMemory::read_within`], with the message `late` if the client took too long.
+fn in_time<T>(
+    read: Result<Option<Result<T, Status>>, Overloaded>,
+    late: &str,
+) -> Result<T, Status> {
+    let read = read.map_err(Overloaded::to_grpc)?;
+    read.ok_or_else(|| Status::deadline_exceeded(late))?
 }
 
 fn too_large(limit: usize) -> Status {

@@ -215,6 +215,23 @@ async fn services_of_tonic_get_decompressed_messages_within_their_limit() {
     assert_eq!(error.code(), Code::ResourceExhausted);
 }
 
+#[tokio::test(start_paused = true)]
+async fn health_request_that_does_not_end_times_out() {
+    let mut router = Health::new(Shutdown::new()).router(&[]).into_router();
+    for method in ["Check", "Watch"] {
+        let message = futures_util::stream::iter([Ok::<_, Infallible>(framed(0, b""))]);
+        let body = futures_util::StreamExt::chain(message, futures_util::stream::pending());
+        let request = http::Request::post(format!("/grpc.health.v1.Health/{method}"))
+            .header("content-type", "application/grpc")
+            .body(Body::from_stream(body))
+            .unwrap();
+        let hour = std::time::Duration::from_secs(3_600);
+        let response = tokio::time::timeout(hour, router.call(request)).await;
+        let response = response.unwrap().unwrap().map(GrpcBody::new);
+        assert_eq!(grpc_status(&response), "4", "{method}");
+    }
+}
+
 /// It says that it is five bytes long.
 #[tokio::test]
 async fn message_that_outgrows_its_memory_is_read_to_its_end_and_may_be_retried() {

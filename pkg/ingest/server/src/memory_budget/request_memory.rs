@@ -2,12 +2,15 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use http::Extensions;
 use model::TenantId;
 use telemetry::Expected as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{JoinError, spawn_blocking};
+use tokio::time::timeout;
 
 use super::{MemoryBudget, MemoryReservation, Overloaded};
 use crate::connection_task::leave_connection_task;
@@ -95,6 +98,26 @@ impl RequestMemory {
         let reservation = self.0.reservation.get();
         let grown = reservation.map_or(Ok(()), |reservation| reservation.grow_to(bytes as u64));
         self.remember_rejection(grown)
+    }
+
+    /// Runs `read`, which waits for bytes of the request. Returns `None` if the client takes longer than `limit`.
+    ///
+    /// # Errors
+    ///
+    /// [`Overloaded::OutOfCpu`] if the time is up, and the connection has waited for the CPU meanwhile. Then the
+    /// client did not have all of its time. The limit is not extended, because the request holds memory.
+    pub(crate) fn read_within<T>(
+        &self,
+        limit: Duration,
+        read: impl Future<Output = T>,
+    ) -> impl Future<Output = Result<Option<T>, Overloaded>> {
+        let has_waited = self.0.connection.as_ref().map(ConnectionReads::watch_waits);
+        timeout(limit, read).map(|read| match read {
+            Err(_) if has_waited.is_some_and(|has_waited| has_waited()) => {
+                self.remember_rejection(Err(Overloaded::OutOfCpu))
+            }
+            read => Ok(read.ok()),
+        })
     }
 
     /// Lets the request go before those of its tenant's clients, because a distributor has accepted it.
