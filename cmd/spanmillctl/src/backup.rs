@@ -360,7 +360,7 @@ async fn import(
         );
         Ok(())
     };
-    let (mut results, damaged) = send_or_skip("Checked", &parts, true, restored.is_none())
+    let (mut results, mut damaged) = send_or_skip("Checked", &parts, true, restored.is_none())
         .await
         .context("nothing is imported")?;
     parts.retain(|part| !damaged.contains(&part.name));
@@ -374,7 +374,13 @@ async fn import(
             let checked = send("Checked", others, true).await.context(incomplete)?;
             reject_invalid(others, &checked, "only the plans are imported")?;
         }
-        results.extend(send("Imported", others, false).await.context(incomplete)?);
+        // Unlike its check, the import of a day's usage also reads the month.
+        let (imported, skipped) = send_or_skip("Imported", others, false, restored.is_none())
+            .await
+            .context(incomplete)?;
+        results.extend(imported);
+        parts.retain(|part| !skipped.contains(&part.name));
+        damaged.extend(skipped);
     }
     let mut text = String::new();
     for (part, result) in parts.iter().zip(&results) {
@@ -451,8 +457,8 @@ fn restore_summary(tenant: &TenantId, is_dry_run: bool) -> String {
     )
 }
 
-/// Sends a request for each part, and returns the responses in the same order. With `skips_damaged`, a tenant or
-/// a plan with a damaged record has no response, and does not stop the others.
+/// Sends a request for each part, and returns the responses in the same order. With `skips_damaged`, a part
+/// with a damaged record has no response, and does not stop the others.
 async fn send_all<P, T: DeserializeOwned>(
     client: &ApiClient,
     verb: &str,
@@ -471,9 +477,8 @@ async fn send_all<P, T: DeserializeOwned>(
         };
         for (part, result) in for_each(batch, send).await {
             let name = name(part);
-            let is_record = name.starts_with(TENANT) || name.starts_with(PLAN);
             match result {
-                Err(error) if skips_damaged && is_record && is_damaged_record(&error) => {
+                Err(error) if skips_damaged && is_damaged_record(&error) => {
                     progress(&format!("{name}: {error:#}"));
                     damaged.push(name.to_owned());
                 }

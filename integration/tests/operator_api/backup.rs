@@ -322,6 +322,47 @@ async fn damaged_record_stops_neither_export_nor_import_of_other_tenants() -> an
 }
 
 #[tokio::test]
+async fn damaged_usage_stops_neither_export_nor_import_of_other_parts() -> anyhow::Result<()> {
+    let (store, directory, mut config) = (tempfile::tempdir()?, tempfile::tempdir()?, config());
+    config["overrides"]["operator_api"]["usage_interval"] = json!("1s");
+    let empty = Spanmill::builder().config(&config.to_string());
+    config["overrides"]["user_configurable_overrides"]["client"] =
+        json!({"local": {"path": store.path()}});
+    let source = Spanmill::builder().config(&config.to_string());
+    let (source, empty) = tokio::try_join!(source.start(), empty.start())?;
+    let (old, new) = (source.admin(""), empty.admin(""));
+    let file = directory.path().join("backup").display().to_string();
+    let export = format!("backup export {file}");
+    let now = humantime::format_rfc3339(std::time::SystemTime::now()).to_string();
+    let month = &now[.."2026-01".len()];
+    let key = model::TenantId::parse(month)?.directory();
+    let damaged = store.path().join("@usage").join(key);
+    fs::create_dir_all(&damaged)?;
+    fs::write(damaged.join("usage.json"), "{")?;
+    control(&old, "tenant create acme").await?;
+    // The node keeps this usage as unwritten, so each export begins with a write that fails.
+    expect(push(&source.otlp_http(), "acme", OPERATORS), 200, "").await?;
+    source.logged("cannot write usage to the store").await?;
+
+    let error = control(&old, &export).await.unwrap_err().to_string();
+    let want = format!("cannot be read: usage/{month}. All other parts are in {file}.incomplete");
+    assert!(error.contains(&want), "{error}");
+    control(&new, &format!("backup import {file}.incomplete --yes")).await?;
+    // The month is added up from its day.
+    let usage = get(&new, &format!("usage?month={month}")).await?;
+    assert_eq!(usage["total"]["spans"], 100, "{usage}");
+
+    let [id, _] = issue(&new, "acme").await?;
+    control(&new, &export).await?;
+    let import = format!("backup import {file} --yes");
+    let error = control(&old, &import).await.unwrap_err().to_string();
+    let want = format!("cannot be read: usage/{month}, usage/{month}-");
+    assert!(error.contains(&want), "{error}");
+    assert!(control(&old, "tenant tokens acme").await?.contains(&id));
+    Ok(())
+}
+
+#[tokio::test]
 async fn only_an_explicit_restore_revives_a_deleted_tenant() -> anyhow::Result<()> {
     let (directory, mut config) = (tempfile::tempdir()?, config());
     let [file, plans] =

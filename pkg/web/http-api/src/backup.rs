@@ -166,7 +166,7 @@ async fn export(
         ),
         PartName::Usage(date) => (
             Default::default(),
-            api.usage.export(&date).await.map_err(unavailable)?,
+            api.usage.export(&date).await.map_err(usage_failed)?,
         ),
     };
     Ok(Json(BackupPart {
@@ -208,8 +208,12 @@ async fn import(
                     .import(&date, &part.content, restored.as_ref(), dry_run)
                     .await
             };
+            let imported = api.scheduler.run(OPERATORS, CHANGE, work).await?;
             ImportResponse {
-                is_changed: api.scheduler.run(OPERATORS, CHANGE, work).await??,
+                is_changed: imported.map_err(|error| match error {
+                    UserOverridesError::Unavailable(error) => usage_failed(error),
+                    error => error.into(),
+                })?,
                 ..ImportResponse::default()
             }
         }
@@ -326,6 +330,14 @@ async fn restore(
         }
     }
     Ok(plan.response)
+}
+
+/// Responds to a damaged object as to a tenant's damaged record, so that the client continues with the other parts.
+fn usage_failed(error: StoreError) -> Rejection {
+    match error {
+        StoreError::Record(_) => Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, error),
+        _ => unavailable(error),
+    }
 }
 
 fn unavailable(error: StoreError) -> Rejection {

@@ -21,7 +21,11 @@ impl UsageStore {
     ///
     /// If the store fails.
     pub async fn stored_dates(&self) -> Result<Vec<String>, StoreError> {
-        self.write().await?;
+        match self.write().await {
+            // All other objects were written. The export of the damaged one names it.
+            Err(StoreError::Record(_)) => {}
+            written => written?,
+        }
         let keys = self.0.store.list().await?;
         let names = keys.iter().map(|(key, _)| {
             let name = key.as_str();
