@@ -205,14 +205,18 @@ async fn flags_decide_per_message_and_damage_is_invalid() {
 
 #[tokio::test]
 async fn services_of_tonic_get_decompressed_messages_within_their_limit() {
-    let (channel, _server) = serve_router(Health::new(Shutdown::new()).router(&["known"])).await;
-    let mut client = HealthClient::new(channel).send_compressed(CompressionEncoding::Gzip);
-    let mut check = async |service: String| client.check(HealthCheckRequest { service }).await;
-    assert!(check("known".to_owned()).await.is_ok());
-    let error = check("x".repeat(1_000)).await.unwrap_err();
-    assert_eq!(error.code(), Code::NotFound);
-    let error = check("x".repeat(2_000)).await.unwrap_err();
-    assert_eq!(error.code(), Code::ResourceExhausted);
+    let health = || Health::new(Shutdown::new()).router(&["known"]);
+    let streaming = health().layer(axum::middleware::from_fn_with_state(100, limit_messages));
+    for (router, limit) in [(health(), 1_000), (streaming, 90)] {
+        let (channel, _server) = serve_router(router).await;
+        let mut client = HealthClient::new(channel).send_compressed(CompressionEncoding::Gzip);
+        let mut check = async |service: String| client.check(HealthCheckRequest { service }).await;
+        assert!(check("known".to_owned()).await.is_ok());
+        let error = check("x".repeat(limit)).await.unwrap_err();
+        assert_eq!(error.code(), Code::NotFound);
+        let error = check("x".repeat(2 * limit)).await.unwrap_err();
+        assert_eq!(error.code(), Code::ResourceExhausted);
+    }
 }
 
 #[tokio::test(start_paused = true)]

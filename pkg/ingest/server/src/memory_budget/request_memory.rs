@@ -105,7 +105,7 @@ impl RequestMemory {
     /// # Errors
     ///
     /// [`Overloaded::OutOfCpu`] if the time is up, and the connection has waited for the CPU meanwhile. Then the
-    /// client did not have all of its time. The limit is not extended, because the request holds memory.
+    /// client did not have all of its time. The rest of the body is then discarded, as for every rejection.
     pub(crate) fn read_within<T>(
         &self,
         limit: Duration,
