@@ -417,7 +417,7 @@ async fn import(
     }
     let _ = writeln!(
         text,
-        "These parts are left out, because their records in the store cannot be read: {}.",
+        "These parts are incomplete, because a record that they need in the store cannot be read: {}. Repair it, and import again.",
         printable(&some_of(&damaged))
     );
     Ok((text, ExitCode::FAILURE))

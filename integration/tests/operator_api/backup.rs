@@ -333,8 +333,8 @@ async fn damaged_usage_stops_neither_export_nor_import_of_other_parts() -> anyho
     let (old, new) = (source.admin(""), empty.admin(""));
     let file = directory.path().join("backup").display().to_string();
     let export = format!("backup export {file}");
-    let now = humantime::format_rfc3339(std::time::SystemTime::now()).to_string();
-    let month = &now[.."2026-01".len()];
+    let report = get(&new, "usage").await?;
+    let month = report["month"].as_str().unwrap();
     let key = model::TenantId::parse(month)?.directory();
     let damaged = store.path().join("@usage").join(key);
     fs::create_dir_all(&damaged)?;
