@@ -15,10 +15,11 @@ use tokio::time::advance;
 use tonic::Code;
 
 use super::*;
+use crate::body_reader::BODY_READ_TIMEOUT;
 use crate::cpu_fair_queue::Work;
 use crate::cpu_fair_queue::tests::{saturate, saturated_queue};
 use crate::grpc::MessageBody;
-use crate::{BODY_READ_TIMEOUT, MemoryBudget, Overloaded, RequestMemory, read_held_body};
+use crate::{MemoryBudget, Overloaded, RequestMemory, read_held_body};
 
 #[derive(Default)]
 struct Woken(AtomicUsize);
