@@ -153,15 +153,14 @@ async fn timeout_is_an_overload_if_the_connection_has_waited_for_the_cpu_meanwhi
         extensions.insert(pacing.connection.clone());
         let memory = RequestMemory::of(&extensions);
         memory.reserve(&budget, &tenant, 10).unwrap();
-        // The tenant uses up its share.
-        queue.permit(&tenant, Work::Process(100 << 20)).await;
         let mut read = pin!(read_stalled(is_grpc, sent, memory.clone()));
         for step in order.chars() {
             match step {
                 'r' => assert!(poll_immediate(&mut read).await.is_none()),
                 '(' => {
-                    // The queue ends the saturation when it is empty.
+                    // After each wait, the queue is idle and the tenant is within its share again.
                     saturate(&queue);
+                    drop(queue.permit(&tenant, Work::Process(100 << 20)));
                     (pacing.read, pacing.has_paused) = (PERMIT_BYTES, true);
                     let mut context = Context::from_waker(Waker::noop());
                     assert!(pacing.poll(&mut context).is_pending());
