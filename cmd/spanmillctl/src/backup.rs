@@ -417,7 +417,8 @@ async fn import(
     }
     let _ = writeln!(
         text,
-        "These parts are incomplete, because a record that they need in the store cannot be read: {}. Repair it, and import again.",
+        "These parts cannot be imported completely, because records that they need in the store cannot be read: {}. \
+         Repair the records, and run the command again.",
         printable(&some_of(&damaged))
     );
     Ok((text, ExitCode::FAILURE))

@@ -207,6 +207,7 @@ async fn flags_decide_per_message_and_damage_is_invalid() {
 async fn services_of_tonic_get_decompressed_messages_within_their_limit() {
     let health = || Health::new(Shutdown::new()).router(&["known"]);
     let streaming = health().layer(axum::middleware::from_fn_with_state(100, limit_messages));
+    // A name of `limit` bytes fits into a message with its field header, and one of twice that length does not.
     for (router, limit) in [(health(), 1_000), (streaming, 90)] {
         let (channel, _server) = serve_router(router).await;
         let mut client = HealthClient::new(channel).send_compressed(CompressionEncoding::Gzip);

@@ -105,7 +105,7 @@ impl RequestMemory {
     /// # Errors
     ///
     /// [`Overloaded::OutOfCpu`] if the time is up, and the connection has waited for the CPU meanwhile. Then the
-    /// client did not have all of its time. The rest of the body is then discarded, as for every rejection.
+    /// client did not have all of its time. The caller may then discard the rest, which can take `limit` again.
     pub(crate) fn read_within<T>(
         &self,
         limit: Duration,
