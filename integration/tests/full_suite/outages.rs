@@ -123,7 +123,12 @@ async fn prometheus_has_the_calls_and_failures_that_the_application_counted() ->
         let spans = counted.spans.iter().map(|count| count.calls).sum();
         (tenant.as_str(), spans)
     });
-    spanmill.finish(&spans.collect::<Vec<_>>()).await?;
+    let spans = Vec::from_iter(spans);
+    // A scrape lacks the series that the limit has evicted.
+    let mut unlimited = spans.clone();
+    unlimited.retain(|(tenant, _)| !LIMITED.contains(tenant));
+    spanmill.check_scraped(&unlimited).await?;
+    spanmill.finish_counted(&spans).await?;
     prometheus.stop().await
 }
 
