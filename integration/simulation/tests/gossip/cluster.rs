@@ -281,7 +281,7 @@ impl Cluster {
     }
 
     /// Lets time pass without faults. No node may consider a running one dead.
-    async fn run_without_faults(&self, time: Duration) {
+    pub(crate) async fn run_without_faults(&self, time: Duration) {
         let end = Instant::now() + time;
         while Instant::now() < end {
             sleep(CHECK_INTERVAL).await;

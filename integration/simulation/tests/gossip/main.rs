@@ -142,6 +142,27 @@ fn every_node_agrees_again_after_changes_and_faults() {
     assert!(failed.is_empty(), "these seeds failed: {failed:?}");
 }
 
+/// A node that is short of CPU skips exchanges, so it has fewer to lose.
+#[test]
+fn no_node_counts_as_dead_if_datagrams_are_lost_while_all_are_short_of_cpu() {
+    for seed in 0..5 {
+        in_virtual_time(async {
+            let world = World::new(seed);
+            let mut cluster = Cluster::of_size(world.clone(), 5, None);
+            for number in 0..5 {
+                cluster.start(number).await;
+            }
+            cluster.converge().await;
+            for number in 0..5 {
+                cluster.ring(number).set_short_of_cpu(true);
+            }
+            world.loss_percent.store(10, Ordering::SeqCst);
+            cluster.run_without_faults(Duration::from_secs(20)).await;
+            assert_eq!(world.log_and_violations().1, [""; 0], "seed {seed}");
+        });
+    }
+}
+
 #[test]
 fn planted_bugs_are_found() {
     for (bug, message) in [

@@ -143,9 +143,11 @@ impl Socket for EncryptedSocket {
 }
 
 impl EncryptedSocket {
-    /// Returns whether a message begins an exchange while this node is short of CPU.
+    /// Returns whether a message begins an exchange while this node is short of CPU, and no heartbeat is late.
     fn may_skip(&self, message: &ChitchatMessage) -> bool {
-        matches!(message, ChitchatMessage::Syn { .. }) && self.shared.sheds_gossip()
+        matches!(message, ChitchatMessage::Syn { .. })
+            && self.shared.sheds_gossip()
+            && !self.outgoing.is_heartbeat_late(&self.shared.members.load())
     }
 
     /// Sends a message with a time in the header of its datagrams.

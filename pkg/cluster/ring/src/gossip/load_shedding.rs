@@ -1,12 +1,18 @@
 //! Load shedding for gossip: a node that is short of CPU takes part in fewer exchanges.
 //!
 //! A node usually begins three exchanges in a round, and answers as many. Each one carries the heartbeats of all nodes in
-//! both directions, so a few are enough to stay alive.
+//! both directions, so a few are usually enough to stay alive. If other nodes skip exchanges too, or datagrams are lost,
+//! they are not. So a node skips none while a heartbeat is late.
 
 use std::time::{Duration, Instant};
 
+use super::MemberStatus;
+
 /// The rounds after which the next exchange is never skipped.
 const ROUNDS: u32 = 2;
+/// The rounds without a new heartbeat after which it is late. With four, live nodes still count as dead now and then
+/// at 30 % loss.
+const LATE_AFTER_ROUNDS: u32 = 3;
 /// The share of the other exchanges that take place. Dead nodes and seeds are never the first of a round.
 const SHARE: f64 = 0.125;
 
@@ -20,6 +26,12 @@ pub(super) struct LoadShedding {
 impl LoadShedding {
     pub(super) fn new(round: Duration) -> Self {
         Self { round, last: None }
+    }
+
+    /// Returns whether the heartbeat of a live member is late.
+    pub(super) fn is_heartbeat_late(&self, members: &[MemberStatus]) -> bool {
+        let late = self.round * LATE_AFTER_ROUNDS;
+        (members.iter()).any(|it| it.member.is_alive && it.heartbeat_age >= late)
     }
 
     /// Returns whether to skip an exchange. `random` is between 0 and 1.
