@@ -280,8 +280,8 @@ impl Cluster {
         self.longest_detection = self.longest_detection.max(begin.elapsed());
     }
 
-    /// Lets time pass without faults. No node may consider a running one dead.
-    pub(crate) async fn run_without_faults(&self, time: Duration) {
+    /// Lets time pass. No node may consider a running one dead.
+    pub(crate) async fn run_without_false_deaths(&self, time: Duration) {
         let end = Instant::now() + time;
         while Instant::now() < end {
             sleep(CHECK_INTERVAL).await;
@@ -318,7 +318,7 @@ impl Cluster {
             0 => self.leave(number).await,
             1 => {
                 self.leave(number).await;
-                self.run_without_faults(pause).await;
+                self.run_without_false_deaths(pause).await;
                 self.start(number).await;
             }
             2 => {
@@ -331,11 +331,11 @@ impl Cluster {
                 let inactive = [MemberState::ReadOnly, MemberState::Leaving];
                 let state = inactive[self.world.number(0, 2) as usize];
                 self.set_state(number, state);
-                self.run_without_faults(pause).await;
+                self.run_without_false_deaths(pause).await;
                 self.set_state(number, MemberState::Active);
             }
         }
-        self.run_without_faults(pause).await;
+        self.run_without_false_deaths(pause).await;
     }
 
     /// Crashes a node, or disturbs the network for a while.

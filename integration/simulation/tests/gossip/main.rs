@@ -157,7 +157,9 @@ fn no_node_counts_as_dead_if_datagrams_are_lost_while_all_are_short_of_cpu() {
                 cluster.ring(number).set_short_of_cpu(true);
             }
             world.loss_percent.store(10, Ordering::SeqCst);
-            cluster.run_without_faults(Duration::from_secs(20)).await;
+            cluster
+                .run_without_false_deaths(Duration::from_secs(20))
+                .await;
             assert_eq!(world.log_and_violations().1, [""; 0], "seed {seed}");
         });
     }

@@ -81,7 +81,7 @@ pub(crate) struct Shared {
     pub(crate) leaving: Shutdown,
     pub(crate) ended: watch::Sender<bool>,
     view: RingView,
-    pub(crate) members: ArcSwap<Vec<MemberStatus>>,
+    members: ArcSwap<Vec<MemberStatus>>,
     stopped: ArcSwap<Vec<StoppedGenerator>>,
     known_generators: Mutex<KnownGenerators>,
     forgotten: ArcSwap<BTreeMap<String, u64>>,

@@ -146,8 +146,7 @@ impl EncryptedSocket {
     /// Returns whether a message begins an exchange while this node is short of CPU, and no heartbeat is late.
     fn may_skip(&self, message: &ChitchatMessage) -> bool {
         matches!(message, ChitchatMessage::Syn { .. })
-            && self.shared.sheds_gossip()
-            && !self.outgoing.is_heartbeat_late(&self.shared.members.load())
+            && self.shared.sheds_gossip(self.outgoing.late_after())
     }
 
     /// Sends a message with a time in the header of its datagrams.

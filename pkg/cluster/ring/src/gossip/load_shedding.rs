@@ -6,8 +6,6 @@
 
 use std::time::{Duration, Instant};
 
-use super::MemberStatus;
-
 /// The rounds after which the next exchange is never skipped.
 const ROUNDS: u32 = 2;
 /// The rounds without a new heartbeat after which it is late. With four, live nodes still count as dead now and then
@@ -28,10 +26,9 @@ impl LoadShedding {
         Self { round, last: None }
     }
 
-    /// Returns whether the heartbeat of a live member is late.
-    pub(super) fn is_heartbeat_late(&self, members: &[MemberStatus]) -> bool {
-        let late = self.round * LATE_AFTER_ROUNDS;
-        (members.iter()).any(|it| it.member.is_alive && it.heartbeat_age >= late)
+    /// Returns the age from which a heartbeat is late.
+    pub(super) fn late_after(&self) -> Duration {
+        self.round * LATE_AFTER_ROUNDS
     }
 
     /// Returns whether to skip an exchange. `random` is between 0 and 1.

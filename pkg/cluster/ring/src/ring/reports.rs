@@ -1,6 +1,7 @@
 //! Publishes the report of this node, and derives the assignments of tenants from all reports.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use placement::{Assignments, Member, MemberState, NodeReport};
 
@@ -34,7 +35,7 @@ impl Ring {
         self.0.peers.lock().set_quorum(has_quorum);
     }
 
-    /// Makes this node gossip with fewer others in each round, or ends that.
+    /// Makes this node gossip with fewer others in each round unless a heartbeat is late, or ends that.
     pub fn set_short_of_cpu(&self, is_short: bool) {
         self.0.reports.lock().is_short_of_cpu = is_short;
     }
@@ -75,8 +76,11 @@ impl Ring {
 
 impl Shared {
     /// Returns whether gossip may skip exchanges. The news that this node leaves has only a few rounds.
-    pub(crate) fn sheds_gossip(&self) -> bool {
-        self.reports.lock().is_short_of_cpu && !self.leaving.is_triggered()
+    pub(crate) fn sheds_gossip(&self, late_after: Duration) -> bool {
+        let is_late = |it: &MemberStatus| it.member.is_alive && it.heartbeat_age >= late_after;
+        self.reports.lock().is_short_of_cpu
+            && !self.leaving.is_triggered()
+            && !self.members.load().iter().any(is_late)
     }
 
     /// Applies the reports to the states of members. Returns the members, and the assignments if a report has changed.
