@@ -18,10 +18,18 @@ def handle(number: int) -> None:
         raise ValueError("no such customer")
 
 
+def check(error: confluent_kafka.KafkaError | None) -> None:
+    if error is not None:
+        raise confluent_kafka.KafkaException(error)
+
+
 settings = {"bootstrap.servers": sys.argv[1], "enable.metrics.push": False, "log_level": 2}
-producer = ConfluentKafkaInstrumentor.instrument_producer(confluent_kafka.Producer(settings), provider("shop"))
+# By default the producer drops its messages if the topic is missing 30 s after the first one. The broker, which
+# creates the topic, can take longer than that to start.
+patient = confluent_kafka.Producer({**settings, "topic.metadata.propagation.max.ms": 300_000})
+producer = ConfluentKafkaInstrumentor.instrument_producer(patient, provider("shop"))
 for number in range(MESSAGES):
-    producer.produce("orders", str(number))
+    producer.produce("orders", str(number), on_delivery=lambda error, _: check(error))
 producer.flush()
 
 ConfluentKafkaInstrumentor().instrument(tracer_provider=provider("billing"))
@@ -30,6 +38,7 @@ consumer.subscribe(["orders"])
 for _ in range(MESSAGES):
     while (message := consumer.poll(0.5)) is None:
         pass
+    check(message.error())
     start, failed = time.monotonic(), False
     try:
         handle(int(message.value()))
