@@ -165,6 +165,39 @@ fn no_node_counts_as_dead_if_datagrams_are_lost_while_all_are_short_of_cpu() {
     }
 }
 
+/// The heartbeat of a dead member stays late, which must not keep the others from skipping exchanges.
+#[test]
+fn nodes_that_are_short_of_cpu_send_less_gossip_also_after_a_crash() {
+    for seed in 0..5 {
+        in_virtual_time(async {
+            let world = World::new(seed);
+            let mut cluster = Cluster::of_size(world.clone(), 6, None);
+            for number in 0..6 {
+                cluster.start(number).await;
+            }
+            cluster.converge().await;
+            cluster.crash(5);
+            cluster.converge().await;
+            let sent_bytes = async |is_short: bool| {
+                for number in 0..5 {
+                    cluster.ring(number).set_short_of_cpu(is_short);
+                }
+                world.sent_bytes.store(0, Ordering::SeqCst);
+                cluster
+                    .run_without_false_deaths(Duration::from_secs(20))
+                    .await;
+                world.sent_bytes.load(Ordering::SeqCst)
+            };
+            let (usual, reduced) = (sent_bytes(false).await, sent_bytes(true).await);
+            assert_eq!(world.log_and_violations().1, [""; 0], "seed {seed}");
+            assert!(
+                reduced < usual / 2,
+                "seed {seed}: {reduced} of {usual} bytes"
+            );
+        });
+    }
+}
+
 #[test]
 fn planted_bugs_are_found() {
     for (bug, message) in [
