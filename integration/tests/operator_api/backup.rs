@@ -1,6 +1,7 @@
 //! A backup moves an installation to another backend.
 
 use std::fs;
+use std::path::Path;
 
 use spanmill_integration::binaries::binary;
 use spanmill_integration::seaweedfs::{SeaweedFs, Signatures, client_settings};
@@ -270,14 +271,19 @@ async fn export_keeps_a_backup_after_a_script_has_created_its_tenants_again() ->
     control(&new, &export).await.map(drop)
 }
 
-#[tokio::test]
-async fn damaged_record_stops_neither_export_nor_import_of_other_tenants() -> anyhow::Result<()> {
-    let (store, directory, mut config) = (tempfile::tempdir()?, tempfile::tempdir()?, config());
+/// Starts a process with its store in a given directory, and one with a store of its own.
+async fn source_and_empty(mut config: Value, store: &Path) -> anyhow::Result<(Spanmill, Spanmill)> {
     let empty = Spanmill::builder().config(&config.to_string());
     config["overrides"]["user_configurable_overrides"]["client"] =
-        json!({"local": {"path": store.path()}});
+        json!({"local": {"path": store}});
     let source = Spanmill::builder().config(&config.to_string());
-    let (source, empty) = tokio::try_join!(source.start(), empty.start())?;
+    tokio::try_join!(source.start(), empty.start())
+}
+
+#[tokio::test]
+async fn damaged_record_stops_neither_export_nor_import_of_other_tenants() -> anyhow::Result<()> {
+    let (store, directory, config) = (tempfile::tempdir()?, tempfile::tempdir()?, config());
+    let (source, empty) = source_and_empty(config, store.path()).await?;
     let (old, new) = (source.admin(""), empty.admin(""));
     let file = directory.path().join("backup").display().to_string();
     let export = format!("backup export {file}");
@@ -325,11 +331,7 @@ async fn damaged_record_stops_neither_export_nor_import_of_other_tenants() -> an
 async fn damaged_usage_stops_neither_export_nor_import_of_other_parts() -> anyhow::Result<()> {
     let (store, directory, mut config) = (tempfile::tempdir()?, tempfile::tempdir()?, config());
     config["overrides"]["operator_api"]["usage_interval"] = json!("1s");
-    let empty = Spanmill::builder().config(&config.to_string());
-    config["overrides"]["user_configurable_overrides"]["client"] =
-        json!({"local": {"path": store.path()}});
-    let source = Spanmill::builder().config(&config.to_string());
-    let (source, empty) = tokio::try_join!(source.start(), empty.start())?;
+    let (source, empty) = source_and_empty(config, store.path()).await?;
     let (old, new) = (source.admin(""), empty.admin(""));
     let file = directory.path().join("backup").display().to_string();
     let export = format!("backup export {file}");
