@@ -42,7 +42,7 @@ fn thousand_tenants_move_to_five_new_generators_in_time_and_on_few_threads() -> 
                 eventually("an even share of the tenants", || async {
                     let homes = node.metrics().await?.sum(HOME_TENANTS, &[]) as usize;
                     let share = TENANTS / GENERATORS;
-                    ensure!((share / 2..share * 2).contains(&homes), "{homes}");
+                    ensure!((share / 2..share * 3 / 2).contains(&homes), "{homes}");
                     Ok(())
                 })
                 .await?;
