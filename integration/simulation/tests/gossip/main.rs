@@ -13,6 +13,7 @@
 )]
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -142,17 +143,22 @@ fn every_node_agrees_again_after_changes_and_faults() {
     assert!(failed.is_empty(), "these seeds failed: {failed:?}");
 }
 
+async fn converged_cluster(world: &Arc<World>, nodes: usize) -> Cluster {
+    let mut cluster = Cluster::of_size(world.clone(), nodes as u64, None);
+    for number in 0..nodes {
+        cluster.start(number).await;
+    }
+    cluster.converge().await;
+    cluster
+}
+
 /// A node that is short of CPU skips exchanges, so it has fewer to lose.
 #[test]
 fn no_node_counts_as_dead_if_datagrams_are_lost_while_all_are_short_of_cpu() {
     for seed in 0..5 {
         in_virtual_time(async {
             let world = World::new(seed);
-            let mut cluster = Cluster::of_size(world.clone(), 5, None);
-            for number in 0..5 {
-                cluster.start(number).await;
-            }
-            cluster.converge().await;
+            let cluster = converged_cluster(&world, 5).await;
             for number in 0..5 {
                 cluster.ring(number).set_short_of_cpu(true);
             }
@@ -171,11 +177,7 @@ fn nodes_that_are_short_of_cpu_send_less_gossip_also_after_a_crash() {
     for seed in 0..5 {
         in_virtual_time(async {
             let world = World::new(seed);
-            let mut cluster = Cluster::of_size(world.clone(), 6, None);
-            for number in 0..6 {
-                cluster.start(number).await;
-            }
-            cluster.converge().await;
+            let mut cluster = converged_cluster(&world, 6).await;
             cluster.crash(5);
             cluster.converge().await;
             let sent_bytes = async |is_short: bool| {
